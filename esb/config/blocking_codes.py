@@ -24,6 +24,7 @@ BLOCKING_CODES: Final[Mapping[str, str]] = {
     "W365": "if the case is meant to be off",
     "W366": "if it is meant to be false",
     "W367": "if it does what you mean",
+    "W377": "if the target is meant to get rejected messages, as an archive is",
     "W423": "if that part need not be checked",
     "W443": "if the type of the shape is right",
     "W445": "if the receiver takes both forms",

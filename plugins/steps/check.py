@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext, suppress
+from functools import cache
 from typing import Any, Final, Protocol
 
 from msgspec import Struct
@@ -29,6 +30,7 @@ log = logging.getLogger("esb.steps")
 MAX_WARNED_SENDERS: Final = 10_000
 _LARGE_BYTES: Final = 16_000
 _FORMATS: Final = ("json", "xml", "csv")
+_EDI_FORMATS: Final = ("x12", "edifact")
 
 
 class Contract(Protocol):
@@ -64,11 +66,11 @@ class Check:
     """Validates a message against a contract. Raises Invalid with all findings, each with its field path.
 
     `target` is the target or topic that receives the message. If it is given, the encoded bytes are checked, decoded by
-    `codecs`.
+    the codec that `codecs` gives for a format.
     """
 
     def __init__(
-        self, contract: Contract, formats: bool = False, target: str = "", codecs: Mapping[str, Codec] | None = None
+        self, contract: Contract, formats: bool = False, target: str = "", codecs: Callable[[str], Codec] | None = None
     ) -> None:
         self.contract = contract
         self.config_warnings = list(contract.warnings)
@@ -129,14 +131,16 @@ class Check:
 
     def _body_to_check(self, message: Message) -> Message:
         """Returns the message with the tree to check. Encoded bytes are decoded again, except for CSV and formats that
-        only their `write` step can decode: there the tree before encoding is checked."""
+        only their `write` step can decode: there the tree before encoding is checked. A field list checks EDI as it
+        is written, with the numbers that the write has added."""
         if self._codecs is None or type(message.body) is not bytes or self.contract.checks_xml:
             return message
-        format = next((name for name in _FORMATS if name in message.media_type), "json")
+        formats = (*_FORMATS, *_EDI_FORMATS) if self.contract.kind == "toml" else _FORMATS
+        format = next((name for name in formats if name in message.media_type), "json")
         if message.tree is not None and (format == "csv" or format not in message.media_type):
             return message.with_(body=message.tree, tree=None)
         body = ContentType.parse(message.media_type).to_utf_8(message.body)
-        return message.with_(body=self._codecs[format].decode(body).tree, format=format, tree=None)
+        return message.with_(body=self._codecs(format).decode(body).tree, format=format, tree=None)
 
     def _summary(self, contract: str, problems: Sequence[Problem]) -> str:
         first = problems[0]
@@ -194,7 +198,7 @@ def _open(options: CheckOptions, context: Context) -> AbstractAsyncContextManage
     contract = context.contract(options.contract)
     kind, _, place = context.name.partition(".")
     if kind in ("target", "topic"):
-        codecs = {name: context.codec(name) for name in _FORMATS}
+        codecs = cache(context.codec)
         return nullcontext(Check(contract, options.formats, f"{kind} {place.rpartition('.')[0]}", codecs))
     if hasattr(contract, "versions"):
         return nullcontext(CheckVersions(contract, options.formats, context))

@@ -27,6 +27,7 @@ FILES = {
     "plugins/trial.py": "def same(m): return m\ndef zero(m): return m.with_body([0])",
     "lookups/rows.csv": "id,name\n1,bolt\n",
     "contracts/any@1.json": '{"properties": {"s": {"type": "string", "format": "date"}}}',
+    "contracts/bgm@1.toml": '[field]\n"BGM.2" = { enum = ["Y"] }',
     "contracts/int@1.json": '{"properties": {"s": {"type": "integer"}}}',
     **{f"maps/{name}.txt": name for name in ("one", "two")},
     **{f"maps/{name}.xsl": XSL.replace("NAME", name) for name in ("one", "two")},
@@ -143,6 +144,8 @@ EVENT = '{"specversion":"1.0","id":"1","type":"t","source":"/s","data":{"n":1}}'
 
 TRIALS = {
     "acknowledge": Trial('counter = false, acknowledge = «"997"¦"contrl"»', "UCI+7", [EDI], "@"),
+    "acknowledge.check": Trial(ACK + '«¦, check = { ORDERS = "bgm@1" }»', "UCS+2'UCD+12+3'", [EDI], "@"),
+    "acknowledge.sender": Trial(ACK + ', sender = "«A¦C»"', "is quarantined", [EDI], "@"),
     "acknowledge.counter": Trial('acknowledge = "contrl", counter = «false¦true»', "UNZ+1+1'", [EDI], "@"),
     "acknowledge.encoding": Trial(ACK + '«¦, encoding = "utf-8"»', "Ã¤", [EDI.replace("+A+", "+ä+")], "@"),
     "acknowledge.line_breaks": Trial(ACK + '«¦, line_breaks = "remove"»', ":UN+7'", [EDI.replace("GM", "G\nM")], "@"),

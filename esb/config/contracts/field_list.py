@@ -77,7 +77,7 @@ class FieldListRule(Struct, frozen=True):
 
     spec: RuleSpec
     program: ExpressionProgram
-    path: tuple[str, ...]
+    path: TreePath
 
 
 class FieldList(Struct, frozen=True):

@@ -96,13 +96,15 @@ class TypedReading(NamedTuple):
     """Converts the values of a body to the types of a field list, according to the body's format.
 
     `typed` says that the format tells numbers from texts. `decimal_mark` is that of its codec, "?" when it is unclear.
-    `is_changed` says that a step may have given a text a decimal point.
+    `is_changed` says that a step may have given a text a decimal point. `read_number` is that of the format's
+    `TreeRules`.
     """
 
     typed: bool
     decimal_mark: str
     dates: DateFunctions
     is_changed: bool = False
+    read_number: Callable[[str], Decimal | None] | None = None
 
     def value(self, kind: Kind, value: Any, forms: str | tuple[str, ...] = "") -> Any:
         """The value as this type, with the date formats `forms`. Raises ValueError."""
@@ -113,6 +115,8 @@ class TypedReading(NamedTuple):
                 return self.dates.parse_day(value, forms)
             if forms:
                 return self.dates.parse_timestamp(value, forms)
+            if self.read_number is not None and kind in ("int", "decimal"):
+                return READERS[kind](self.read_number(value))
             if self.decimal_mark and not self.typed and kind in ("int", "decimal"):
                 return READERS[kind](self._number(value))
         except ExpressionError:

@@ -6,11 +6,13 @@ looked up by the name, as Python looks up its codecs. `load_plugins` declares th
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from decimal import Decimal
 from typing import Any, Final
 
 from msgspec import Struct
 
+from esb.message.trees.found_value import FoundValue, SegmentPlace
 from esb.message.trees.tree_edits import NewValue
 from esb.message.trees.tree_path import TreePath
 
@@ -57,6 +59,16 @@ class TreeRules(Struct, frozen=True, kw_only=True):
     """Times are digits of the calendar, as in `2026011510`, so `timestamp()` never takes them for seconds."""
     flat: bool = False
     """The fields of a row or a form have no fields of their own, so `esb check` takes `km/h` or `tags[]` for a name."""
+    find: Callable[[Any, TreePath], Sequence[Sequence[FoundValue]] | None] | None = None
+    """For a format with paths of its own: the values of one message to which a line of a field list applies, each with
+    its `position`, in one list for each owner. None for the path of an ordinary field."""
+    find_others: Callable[[Any, Sequence[TreePath]], Iterable[SegmentPlace]] | None = None
+    """With `find`: the places in one message that none of the lines names, for `others = false`."""
+    line_fault: Callable[[TreePath], str] | None = None
+    """Why no message that was read can have a value at the path of a line, with a hint after a semicolon; else it is
+    empty."""
+    read_number: Callable[[str], Decimal | None] | None = None
+    """With `find`: the number that a string spells in this format, or None."""
 
     @staticmethod
     def of(format: str) -> TreeRules:
@@ -66,6 +78,19 @@ class TreeRules(Struct, frozen=True, kw_only=True):
     def resolved(self, path: TreePath) -> tuple[TreePath, str]:
         """The path with the keys of the tree, and its fault; see `resolve`."""
         return (path, "") if self.resolve is None else self.resolve(path)
+
+    def in_message(self, path: TreePath) -> TreePath:
+        """The path without a leading name of the list of messages, if it is meant for each of them."""
+        chooses_messages = any(at == 1 and not choice.is_every for at, choice in path.choices)
+        if path.keys[:1] != (self.messages,) or len(path.keys) < 2 or chooses_messages:
+            return path
+        return path.with_steps(path.steps[path.steps.index(path.keys[1], 1) :])
+
+    def is_own_path(self, path: TreePath) -> bool:
+        """Whether a line of a field list leads into a segment of a format with `find`, as `BEG.5` does in EDI."""
+        if self.find is None or self.line_fault is None or len(path.steps) < 2:
+            return False
+        return not self.line_fault(path) and self.find({self.messages: []}, path) is not None
 
     def messages_of(self, body: Any, name: str) -> list[Any] | None:
         """The messages of a body that holds several, when the name belongs to each of them; else None."""

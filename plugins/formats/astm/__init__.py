@@ -29,6 +29,7 @@ from esb import (
     Reach,
     Sample,
     Size,
+    TreePath,
     TreeRules,
     hook,
     refuse_other_format,
@@ -137,6 +138,18 @@ def open_codec(options: Options, context: Context) -> AbstractAsyncContextManage
     return nullcontext(AstmCodec(options))
 
 
+def _is_record(name: str) -> bool:
+    return len(name) == 1 and name.isupper()
+
+
+def _line_fault(path: TreePath) -> str:
+    """Says why a line of a field list begins with a name that no message and no record has; else ""."""
+    name = path.keys[0]
+    if _is_record(name) or name in (MESSAGES, "at") or name.isdecimal():
+        return ""
+    return f'no record is named "{name}"; write a path such as "R.4"'
+
+
 @hook
 def esb_codecs() -> list[Component[Any]]:
     return [
@@ -152,7 +165,8 @@ def esb_codecs() -> list[Component[Any]]:
             tree=TreeRules(
                 numbered=True,
                 messages=MESSAGES,
-                of_message=lambda name: len(name) == 1 and name.isupper(),
+                of_message=_is_record,
+                line_fault=_line_fault,
                 calendar_times=True,
             ),
             traits=lambda options: ["pure"],

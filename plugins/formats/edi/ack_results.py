@@ -19,7 +19,8 @@ _CONTRL_ERRORS: Final = {
     "2": "syntax version not supported", "7": "wrong recipient", "12": "invalid value", "13": "missing",
     "14": "value not supported here", "15": "not supported here", "16": "too many constituents",
     "18": "unspecified error", "21": "invalid character", "23": "unknown sender", "26": "duplicate",
-    "28": "references differ", "29": "wrong count", "35": "too many repetitions", "39": "too long", "40": "too short",
+    "28": "references differ", "29": "wrong count", "35": "too many repetitions",
+    "37": "invalid type of characters", "39": "too long", "40": "too short",
 }  # fmt: skip
 _MESSAGE_ERRORS: Final = {
     "1": "type not supported",
@@ -37,6 +38,7 @@ _SEGMENT_ERRORS: Final = {
     "5": "too many repetitions",
     "7": "out of order",
     "8": "elements in error",
+    "I8": "too few repetitions",
 }
 _ELEMENT_ERRORS: Final = {
     "1": "missing",
@@ -48,6 +50,11 @@ _ELEMENT_ERRORS: Final = {
     "7": "invalid code",
     "8": "invalid date",
     "9": "invalid time",
+    "12": "too many repetitions",
+    "13": "too many components",
+    "I10": "not allowed",
+    "I11": "too few repetitions",
+    "I12": "does not match the pattern",
 }
 _GROUP_ERRORS: Final = {
     "1": "type not supported",

@@ -1,28 +1,33 @@
 """The step `acknowledge`: answers an interchange with CONTRL, or with TA1 and 997 or 999.
 
-The acknowledgement matches a split of the same bytes: a faulty message is rejected alone, and a faulty group or
-interchange rejects the whole body. The codes are from data elements 0085 (EDIFACT) and 716, 718 and I18 (X12).
+The acknowledgement matches a split of the same bytes: a message that is faulty or breaks its contract is rejected
+alone, and a faulty group or interchange rejects the whole body. The codes are from data elements 0085 (EDIFACT) and
+716, 718 and I18 (X12).
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime, tzinfo
+from functools import partial
 from typing import Any, Final
 
+from esb_plugins.formats.edi.codec import message_tree
 from esb_plugins.formats.edi.options import AcknowledgeOptions, CodecOptions
 from esb_plugins.formats.edi.paths import make_reference
 from esb_plugins.formats.edi.reader import Unit, read_units
+from esb_plugins.formats.edi.rejections import describe_findings
 from esb_plugins.formats.edi.scanner import Fault
 from esb_plugins.formats.edi.separators import Segment
 from esb_plugins.formats.edi.standards import EDIFACT, UNCOUNTED, X12
 from esb_plugins.formats.edi.writer import write_tree
 
-from esb import Dropped, Message, with_charset
+from esb import Dropped, Invalid, Message, Problem, Text, shown, with_charset
 
 _CONTRL_CODES: Final = {"count": "29", "reference": "28", "end": "13", "cut": "13", "letter": "21", "syntax": "18"}
 _MESSAGE_CODES: Final = {"cut": "2", "reference": "3", "count": "4", "letter": "5", "syntax": "5"}
+_SEGMENTS_IN_ERROR: Final = "5"
 _GROUP_CODES: Final = {"end": "3", "reference": "4", "count": "5"}
 _INTERCHANGE_CODES: Final = {"reference": "001", "count": "021", "end": "023", "cut": "023"}
 _ACKNOWLEDGEMENTS: Final = ("CONTRL", "997", "999", "TA1")
@@ -33,17 +38,27 @@ _VERSION_999: Final = "005010X231A1"
 class Acknowledge:
     """The step `acknowledge`: replaces an EDI interchange by its acknowledgement.
 
-    Raises DecodeError for a body without a head to answer to, and Dropped for a body that is an acknowledgement.
+    Raises DecodeError for a body without a head to answer to, Invalid for an interchange of another than the `sender`,
+    and Dropped for a body that is an acknowledgement. `contracts` are those of the types of messages.
     """
 
-    def __init__(self, options: AcknowledgeOptions, zone: tzinfo = UTC) -> None:
+    def __init__(
+        self,
+        options: AcknowledgeOptions,
+        zone: tzinfo = UTC,
+        contracts: Mapping[str, Any] | None = None,
+        sender: Text | None = None,
+    ) -> None:
+        self._contracts = contracts or {}
+        self._sender = sender
         self._options = options
         self._zone = zone
         self._standard = EDIFACT if options.kind == "contrl" else X12
 
     def apply(self, message: Message) -> Sequence[Message]:
         body = message.body if type(message.body) is bytes and message.tree is None else message.raw
-        findings = _Findings(body, self._options)
+        findings = _Findings(body, self._options, partial(self._find_breaches, message))
+        self._require_sender(message, findings.inner[None])
         now = datetime.fromtimestamp(message.accepted_at, UTC)
         answers = []
         for number, interchange in enumerate(findings.inner[None]):
@@ -62,19 +77,42 @@ class Acknowledge:
         media_type = with_charset(self._standard.media_type, self._options.encoding)
         return (message.with_(body=b"".join(answers), media_type=media_type, **fields),)
 
+    def _find_breaches(self, message: Message, unit: Unit) -> list[Problem]:
+        """Returns the findings of its contract that stop an EDI message, as the step `check` has them after a split."""
+        contract = self._contracts.get(unit.fields["type"])
+        if contract is None:
+            return []
+        part = message.with_(body=message_tree(unit), format=self._standard.name, codec=None, tree=None, types=None)
+        return [item for item in contract.check(part, False) if item.severity not in ("note", "warn")]
+
+    def _require_sender(self, message: Message, interchanges: Sequence[Unit]) -> None:
+        """Refuses another sender's ID, because the answer would use up a control number of that partner."""
+        if self._sender is None:
+            return
+        expected = str(self._sender.fill(message))
+        for interchange in interchanges:
+            found = interchange.fields["sender"]
+            if found != expected:
+                text = f"{interchange.title} names the sender {shown(found)}, not {shown(expected)}"
+                raise Invalid(text, code="M731", place="body.interchange.sender")
+
 
 class _Findings:
     """The interchanges, groups and messages of a body with their faults, but without their segments.
 
-    `inner` has them by the unit that they are in.
+    `inner` has them by the unit that they are in. `breaches` has the findings of contracts, for messages with valid
+    syntax.
     """
 
-    def __init__(self, body: bytes, options: AcknowledgeOptions) -> None:
+    def __init__(self, body: bytes, options: AcknowledgeOptions, check: Callable[[Unit], list[Problem]]) -> None:
         standard = EDIFACT if options.kind == "contrl" else X12
         self.options = options
         self.inner: defaultdict[Unit | None, list[Unit]] = defaultdict(list)
         self.is_refused = False
+        self.breaches: dict[Unit, list[Problem]] = {}
         for unit in read_units([body], standard, options):
+            if unit.level is standard.message and not self.faults(unit):
+                self.breaches[unit] = check(unit)
             unit.segments = []
             unit.raw = []
             self.inner[unit.parent].append(unit)
@@ -121,6 +159,11 @@ def _contrl_segments(unit: Unit, findings: _Findings) -> Iterator[Segment]:
         where = faults[0].tag if faults and faults[0].tag in (unit.level.head, unit.level.foot) else ""
         yield [*named, "4", _CONTRL_CODES[faults[0].kind] if faults else "18", where]
         return
+    if breaches := findings.breaches.get(unit):
+        notes = list(describe_findings(breaches, "contrl"))
+        yield [*named, "4", "" if notes else "18"]
+        yield from notes
+        return
     yield [*named, "7"]
     for item in findings.inner[unit]:
         yield from _contrl_segments(item, findings)
@@ -155,9 +198,12 @@ def _group_segments(group: Unit, findings: _Findings) -> Iterator[Segment]:
     accepted = 0
     answered = () if findings.is_refused else messages
     for message in answered:
+        breaches = findings.breaches.get(message, [])
         codes = sorted({_MESSAGE_CODES[fault.kind] for fault in findings.faults(message)})
+        codes += [_SEGMENTS_IN_ERROR] if breaches else []
         accepted += not codes
         yield ["AK2", message.fields["type"], message.fields["reference"], message.fields["version"] if is_999 else ""]
+        yield from describe_findings(breaches, findings.options.kind)
         yield ["IK5" if is_999 else "AK5", "R" if codes else "A", *codes]
     verdict = "A" if accepted == len(messages) and not findings.is_refused else "P" if accepted else "R"
     codes = sorted({_GROUP_CODES[fault.kind] for fault in findings.faults(group) if fault.kind in _GROUP_CODES})

@@ -64,6 +64,16 @@ def _with_comma(value: Any) -> Any:
     )
 
 
+def message_tree(message: Unit) -> dict[str, Any]:
+    """Returns the tree of one message, with the fields of its envelopes."""
+    envelopes = {unit.level.name: dict(unit.fields) for unit in message.envelopes}
+    faults = [fault.text for fault in message.faults]
+    segments = message.segments
+    if message.head.style.separators.decimal_mark == ",":
+        segments = _with_comma(segments)
+    return {**message.fields, **envelopes, "segments": segments, "faults": faults}
+
+
 def _fingerprint(tree: Any) -> int | None:
     """Returns a hash of a tree, by which a later change is found.
 
@@ -124,7 +134,7 @@ class EdiCodec:
         if refusals := [fault for unit in units for fault in unit.refusals(self._options)]:
             raise min(refusals, key=lambda fault: fault.number).error()
         tree = {
-            "messages": [self._tree(unit) for unit in units if unit.level is self._standard.message],
+            "messages": [message_tree(unit) for unit in units if unit.level is self._standard.message],
             "faults": [fault.text for unit in units for fault in unit.faults],
         }
         return Decoded(tree, memory=self._original(tree, body, units[0], is_part=False), plain=True)
@@ -137,7 +147,7 @@ class EdiCodec:
         messages = [unit for unit in units if unit.level is self._standard.message]
         if len(messages) != 1:
             raise DecodeError(f"a part has one message, this one has {len(messages)}", line=1)
-        tree = self._tree(messages[0])
+        tree = message_tree(messages[0])
         return Decoded(tree, memory=self._original(tree, raw, messages[0], is_part=True), plain=True)
 
     def parts(self, chunks: Iterable[bytes], path: str, /) -> Iterator[Part | BadPart]:
@@ -241,16 +251,8 @@ class EdiCodec:
     def _original(self, tree: Any, raw: bytes, first: Unit, *, is_part: bool) -> Original:
         return Original(tree, raw, first.head.style, self._options, _fingerprint(tree), is_part)
 
-    def _tree(self, message: Unit) -> dict[str, Any]:
-        envelopes = {unit.level.name: dict(unit.fields) for unit in message.envelopes}
-        faults = [fault.text for fault in message.faults]
-        segments = message.segments
-        if message.head.style.separators.decimal_mark == ",":
-            segments = _with_comma(segments)
-        return {**message.fields, **envelopes, "segments": segments, "faults": faults}
-
     def _part(self, message: Unit, raw: bytes, outer: Any) -> Part | BadPart:
-        tree = self._tree(message)
+        tree = message_tree(message)
         for fault in message.refusals(self._options):
             return BadPart(raw, fault.error(), message.head.line, tree)
         return Part(tree, raw, message.head.line, outer, memory=self._original(tree, raw, message, is_part=True))

@@ -159,11 +159,11 @@ def _edit_of(tree: Any, path: TreePath) -> _Edit | None:
     Returns None if the tree is no EDI message, or the path names an ordinary field.
     """
     is_message = isinstance(tree, dict) and isinstance(tree.get("segments"), list)
-    return _read_edit(path) if is_message and path.keys and path.keys[0] not in tree else None
+    return read_edit(path) if is_message and path.keys and path.keys[0] not in tree else None
 
 
 @lru_cache(maxsize=1024)
-def _read_edit(path: TreePath) -> _Edit | None:
+def read_edit(path: TreePath) -> _Edit | None:
     if not TAG.fullmatch(path.keys[0]):
         return None
     if path.keys[0] in _ENVELOPE_TAGS:

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import codecs
+import re
+from collections.abc import Mapping
 from typing import Literal
 
 from msgspec import Struct
 
-from esb import Encoding, OptionError, Size
+from esb import Encoding, OptionError, Size, Template
 
 Tolerated = Literal["count", "reference", "end"]
 
@@ -52,6 +54,10 @@ class AcknowledgeOptions(ReadOptions, frozen=True, kw_only=True):
     kind: Literal["contrl", "997", "999"]
     counter: bool = True
     """The answer gets its control numbers from counters, not from a hash."""
+    check: Mapping[str, str] = {}
+    """The contract for each type of message."""
+    sender: Template | None = None
+    """The only sender whose interchanges are answered."""
 
 
 class ReconcileOptions(Struct, frozen=True, forbid_unknown_fields=True):
@@ -66,6 +72,18 @@ def check_reading(options: ReadOptions) -> None:
     if name != "utf-8" and not name.startswith(("ascii", "iso8859", "cp125", "cp437", "cp85", "koi8", "mac-")):
         hint = "use UTF-8, or an encoding with one byte a character that contains ASCII"
         raise OptionError("encoding", f"EDI cannot be read or written in {name}", hint)
+
+
+def check_acknowledging(options: AcknowledgeOptions) -> None:
+    """Raises OptionError for a wrong encoding, an empty sender, or a contract for a type that no message has."""
+    check_reading(options)
+    if options.sender is not None and not options.sender.strip():
+        raise OptionError("sender", "sender is empty", 'write the ID of the partner, as in sender = "ACME"')
+    pattern, example = ("[A-Z][A-Z0-9]{2,5}", "ORDERS") if options.kind == "contrl" else ("[0-9]{3}", "850")
+    for kind, contract in options.check.items():
+        if not re.fullmatch(pattern, kind):
+            hint = f'write check = {{ {example} = "{contract}" }}'
+            raise OptionError("check", f'no message that a {options.kind} answers has the type "{kind}"', hint)
 
 
 def check_options(options: EdifactOptions | X12Options) -> None:

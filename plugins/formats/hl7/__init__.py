@@ -16,7 +16,7 @@ from typing import Any, Final, Literal
 
 from esb_plugins.formats.hl7.blocks import HEADERS, SEGMENT_NAME, Hl7Block, Lines, blocks_of, read_blocks
 from esb_plugins.formats.hl7.charsets import Charsets
-from esb_plugins.formats.hl7.edits import is_of_message, numbered_path, resolve
+from esb_plugins.formats.hl7.edits import is_of_message, line_fault, numbered_path, resolve
 from esb_plugins.formats.hl7.groups import divided, drop, grouped_tree, put, split_name
 from esb_plugins.formats.hl7.headers import Header, control_id_of, with_carriage_returns
 from esb_plugins.formats.hl7.names import names_in
@@ -479,6 +479,7 @@ def esb_codecs() -> list[Component[Any]]:
                 envelopes=envelopes,
                 repetition=repetition_of,
                 resolve=resolve,
+                line_fault=line_fault,
                 names_in=names_in,
                 joined_text=advise_on_text,
                 put=put,

@@ -38,6 +38,14 @@ def is_of_message(name: str) -> bool:
     return segment not in ENVELOPE and bool(SEGMENT_NAME.fullmatch(segment) or _PATTERN.fullmatch(segment))
 
 
+def line_fault(path: TreePath) -> str:
+    """Says why a line of a field list begins with a name that no message and no segment has; else ""."""
+    name = path.keys[0]
+    if is_of_message(name) or name.partition("-")[0] in (*ENVELOPE, MESSAGES, POSITION) or name.isdecimal():
+        return ""
+    return f'no segment is named "{name}"; write a path such as "PID.5.1"'
+
+
 def resolve(path: TreePath) -> tuple[TreePath, str]:
     """Returns the path with numbers in place of field names, and a text that says what is wrong with it, or "".
 

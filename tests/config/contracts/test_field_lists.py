@@ -198,3 +198,12 @@ def test_expressions_see_the_fields_of_a_field_list(folder: Path) -> None:
     assert shape.closed
     assert {name for name, field in shape.fields().items() if field.least} == {"id", "country"}
     assert set(shape.at(["lines"]).fields()) == {"sku", "qty"}
+
+
+def test_the_length_of_a_string_counts_its_characters_whatever_its_type(tmp_path: Path) -> None:
+    (tmp_path / "a@1.toml").write_text(
+        '[field]\nzip = { type = "int", length = 5 }\nday = { type = "date", format = "%Y%m%d", length = 8 }'
+    )
+    contract = ContractFolder(tmp_path).get("a@1")
+    assert contract.check(message({"zip": "01067", "day": "20270104"}, format="text")) == []
+    assert [item.place for item in contract.check(message({"zip": "010670"}, format="text"))] == ["body.zip"]

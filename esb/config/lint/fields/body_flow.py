@@ -27,6 +27,7 @@ from esb.config.lint.fields.known_fields import fields_after_step
 from esb.config.lint.fields.shape_types import ShapedBody, first_list, written_as_text, written_in_two_forms
 from esb.config.lint.fields.table_columns import missing_in_rows, report_missing, rows_after
 from esb.config.lint.fields.unknown_fields import FieldAccessChecker, LocatedText
+from esb.config.lint.fields.void_lines import find_void_lines
 from esb.config.lint.fields.written_fields import WrittenBody
 from esb.config.lint.option_texts import expressions_in, option_place
 from esb.config.lint.values.two_meanings import BodyFacts, expressions_of_map, two_meanings
@@ -38,7 +39,7 @@ from esb.config.sections.unavailable import each_of_step
 from esb.config.specs.components import Place, StepSpec
 from esb.config.specs.routes import RecipientSpec, RouteSpec, TopicSpec
 from esb.config.toml.diagnostics import Diagnostics
-from esb.config.ways import links_of_step, with_inner_steps
+from esb.config.ways import links_of_step, steps_of, with_inner_steps
 from esb.expressions.checks.operator_types import describe_type
 from esb.message.shapes.shape import UNKNOWN_SHAPE
 from esb.message.trees.arrays import ALWAYS
@@ -229,7 +230,8 @@ class BodyFlow:
             # When a written body is read again, its names may have another root.
             known = (known if body.kind == "bytes" else None) or self._fields.fields_of_read(step)
         elif effect.is_check and not self._only_notes_faults(step):
-            known = self._fields.fields_of_contract(str(effect.contract)) or known
+            has_own_paths = TreeRules.of(body.format).find is not None  # its lines do not name fields of the tree
+            known = known if has_own_paths else self._fields.fields_of_contract(str(effect.contract)) or known
         elif effect.map is not None and after.kind == "mapped":
             known = self._fields.fields_of_map(effect.map)
         if effect.body == "written":
@@ -378,9 +380,12 @@ class BodyFlow:
         for path in filter(None, map(body_path, effect.edits)):
             found = unreachable(path, rules, None if path.text in effect.sets else known)
             self._advise(option_place(step, path.text), found)
-        if effect.contract is not None and rules.resolve is not None:
-            for path in self._fields.paths_of_contract(effect.contract):
-                self._advise((*step.place, step.component.name), unreachable(path, rules, None))
+        if effect.contract is not None:
+            place = (*step.place, step.component.name)
+            lines = self._fields.paths_of_contract(effect.contract)
+            self._advise(place, (advice for path in lines for advice in unreachable(path, rules, None)))
+            steps = steps_of(self._route, self._config.targets)
+            self._advise(place, find_void_lines(effect.contract, lines, body, steps))
         if rules.joined_text is not None:
             for text, place in expressions_in(step):
                 if (target := body_path(str(place[-1]))) is not None:
