@@ -9,6 +9,7 @@ from typing import Annotated, Any, Final, Literal, NotRequired, Required, get_ar
 from msgspec import Struct
 from msgspec.structs import force_setattr
 
+from esb.admin.access.path_keys import hide_in_paths
 from esb.admin.access.route_scope import PAYLOADS_WITHIN, WITHIN, RouteScope
 from esb.admin.api.merge_rules import MemberResponse
 from esb.admin.api.name_fields import NameMark, translate_names
@@ -69,6 +70,8 @@ class Endpoint(Struct, frozen=True, kw_only=True):
     role: Role | None = None
     payloads: Literal["never", "partly", "always"] = "never"
     payload_field: str = ""
+    has_troubles: bool = False
+    """It names the fields at which messages have failed, and is not told whether its caller may see payloads."""
     example_fields: tuple[str, ...] = ()
     """The lists that name messages also to the role editor. That role gets their first entries, and each view of them
     is recorded."""
@@ -117,7 +120,11 @@ class Endpoint(Struct, frozen=True, kw_only=True):
             response = await self.scope.run(
                 control, self.handler, request, self.payloads, is_written=self.has_written_names
             )
-        return self.withhold(response) if request.get("withhold") or response.get(WITHHELD) else response
+        if request.get("withhold") or response.get(WITHHELD):
+            return self.withhold(await hide_in_paths(to_plain(response), control.config))
+        if self.has_troubles:
+            response = await hide_in_paths(response, control.config, ["trouble"])
+        return response
 
     def withhold(self, response: object) -> Mapping[str, Any]:
         """Returns a response of this endpoint as a user without the right to payloads gets it."""

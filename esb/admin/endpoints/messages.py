@@ -18,6 +18,7 @@ MESSAGES_ENDPOINTS: Final = (
     Endpoint(
         method="GET",
         path="/messages",
+        has_troubles=True,
         about="The newest messages",
         handler=list_messages,
         scope=scopes.SEE_SELECTION,

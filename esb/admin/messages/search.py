@@ -13,6 +13,7 @@ from typing import Any, Final, NotRequired, TypedDict, cast, get_args
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.admin.access.path_keys import hide_unknown_keys, read_known_names
 from esb.admin.access.redactor import Received, Redactor, WithholdingRedactor
 from esb.admin.api.merge_rules import MemberResponse
 from esb.admin.api.name_fields import TargetName
@@ -328,6 +329,8 @@ async def _describe(
     if not row.reason:
         hit["reason"] = "; ".join(f"{to}: {redactor.redact_text(why)}" for to, why in texts.reasons)
         hit["trouble"] = "; ".join(f"{to}: {trouble.describe() or NO_RIGHT}" for to, trouble in texts.troubles)
+    if isinstance(redactor, WithholdingRedactor):
+        hit["trouble"] = hide_unknown_keys(hit["trouble"], await read_known_names(control.config))
     for uid, key in search.once_keys.items():
         is_named_otherwise = search.is_by_name and key in row.keys.values()
         if (uid == row.uid or uid in row.reason) and not is_named_otherwise:

@@ -5,7 +5,10 @@ from collections.abc import Callable, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Final, TypedDict
 
+from msgspec.structs import replace
+
 from esb.admin.access.own_entries import of_routes
+from esb.admin.access.path_keys import hide_unknown_keys, read_known_names
 from esb.admin.access.route_scope import Fields, Limit, RouteScope
 from esb.admin.api.merge_rules import Identity
 from esb.admin.api.name_fields import PartName, RouteName
@@ -111,7 +114,8 @@ async def score_routes(control: ControlBus, request: QualityRequest) -> Quality:
     found: Sequence[DayFigures] = await control.query(
         daily_figures.read_days, control.current_time - (count - 1) * 86_400
     )
-    days_of_route = group_by(found, lambda day: day.route)
+    names = await read_known_names(control.config)
+    days_of_route = group_by((_without_keys(day, names) for day in found), lambda day: day.route)
     scores = {name: _score_route(days) for name, days in days_of_route.items()}
     routes: list[RouteScore] = [
         {**scores[name], "sources": _score_sources(scores, control.config, name)}
@@ -122,6 +126,14 @@ async def score_routes(control: ControlBus, request: QualityRequest) -> Quality:
     news = await list_drift(control)
     command = f"esb quality agree {control.names.shown('route', news[0]['name'])}" if news else "esb held list"
     return {"routes": routes, "drift": news, "next": command}
+
+
+def _without_keys(day: DayFigures, names: frozenset[str]) -> DayFigures:
+    """Counts the fields that differ only in keys of their messages as one, because each user may see the figures."""
+    rules: Counter[str] = Counter()
+    for rule, count in day.rules.items():
+        rules[hide_unknown_keys(rule, names)] += count
+    return replace(day, rules=rules)
 
 
 async def list_drift(control: ControlBus) -> list[RouteDrift]:

@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final, TypedDict
 
+from esb.admin.access.path_keys import hide_unknown_keys, read_known_names
 from esb.admin.api.merge_rules import Earliest, Identity, Latest
 from esb.admin.api.name_fields import PartAndMore, PartName, RouteAndMore, RouteName, TargetName
 from esb.admin.control_bus import ControlBus
@@ -146,6 +147,7 @@ async def report_period(control: ControlBus, request: ReportRequest) -> Report:
     config = control.config
     since = period_start(_parse_since(request.get("since") or DEFAULT_PERIOD, now), now)
     found: PeriodFigures = await control.query(read_period, since, now)
+    names = await read_known_names(config)
     targets = [name for name in {**config.targets, **found.targets} if not is_owner_target(name)]
     before = period_start(max(0, since - max(1, round((now - since) / 3600)) * 3600), now)
     incidents = await read_incidents(control.query)
@@ -157,7 +159,7 @@ async def report_period(control: ControlBus, request: ReportRequest) -> Report:
         "first": None if found.first is None else format_time(found.first),
         "routes": [_route_json(name, found.routes.get(name, Counter())) for name in {**config.routes, **found.routes}],
         "targets": [_target_json(name, found) for name in targets],
-        "causes": [_cause_json(item) for item in found.causes],
+        "causes": [_cause_json(item, names) for item in found.causes],
         "cases": [
             {"name": f"{name} {shown.name}", "route": name, "case": shown.name, "hits": found.cases[name, case.name]}
             for name, route in config.routes.items()
@@ -227,11 +229,12 @@ def _parse_since(text: str, now: float) -> float:
     return max(0.0, since)
 
 
-def _cause_json(item: Cause) -> CauseJson:
+def _cause_json(item: Cause, names: frozenset[str]) -> CauseJson:
+    cause = hide_unknown_keys(item.cause, names)
     return {
-        "name": f"{item.place} {item.cause}",
+        "name": f"{item.place} {cause}",
         "place": item.place,
-        "cause": item.cause,
+        "cause": cause,
         "affected": item.affected,
         "attempts": item.attempts,
         "held": item.held,
