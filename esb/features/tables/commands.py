@@ -381,7 +381,8 @@ def accept(file: Path | None, as_json: bool, **fields: Any) -> None:
 def _follow_up(verb: str, file: Path | None, as_json: bool, dry_run: bool, reason: str | None, **fields: Any) -> None:
     """Updates or replays the undelivered messages that a change of a table alters, or only counts them."""
     if dry_run:
-        table, change = fields["table"], fields["change"]
+        table = fields["table"]
+        change = fields["change"]
         response: Affected = _call(file, "GET", "/tables/affected", table=table, change=change)
         print_response(response, as_json, output.print_affected)
         if not as_json and (response["held"] if verb == "replay" else response["outdated"]):
