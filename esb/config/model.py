@@ -22,7 +22,7 @@ from esb.config.specs.access import AuthSpec, GroupSpec, UserSpec
 from esb.config.specs.bus import BusSettings, Listener
 from esb.config.specs.checks import ProbeSpec, TestSpec, Waiver
 from esb.config.specs.components import ComponentSpec, ConnectionSpec, Place, SourceSpec
-from esb.config.specs.routes import ClassRetention, Defaults, RouteSpec, TemplateSpec, TopicSpec
+from esb.config.specs.routes import ClassRetention, Defaults, RouteSpec, RowSpec, TemplateSpec, TopicSpec
 from esb.config.specs.targets import TargetSpec
 from esb.config.tables.database_lookup import DatabaseLookup
 from esb.config.tables.decision import Decision
@@ -76,6 +76,9 @@ class Config(Struct, frozen=True, kw_only=True, dict=True):
     probes: tuple[ProbeSpec, ...] = ()
     waivers: tuple[Waiver, ...] = ()
     templates: Mapping[str, TemplateSpec] = {}
+    row_templates: Mapping[str, TemplateSpec] = {}
+    rows: Mapping[str, RowSpec] = {}
+    """The rows of lookups that fill a template, by the written name of their sections."""
     lending_targets: frozenset[str] = frozenset()
     """The targets that others name in `like`."""
     routes_without_cookie: frozenset[str] = frozenset()

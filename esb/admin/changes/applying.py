@@ -22,6 +22,7 @@ from esb.admin.changes.kept_access import keep_access
 from esb.admin.changes.lost_protection import describe_lost_protection
 from esb.admin.changes.memory_notes import describe_memory
 from esb.admin.changes.other_stores import import_history, import_holds
+from esb.admin.changes.removed_rows import require_empty_removed_rows
 from esb.admin.changes.rule_check import require_no_new_breach
 from esb.admin.changes.secret_addresses import RotatedSecrets, find_misdirected, record_addresses
 from esb.admin.changes.secret_trial import require_readable_secrets
@@ -389,6 +390,7 @@ async def apply_config(
     if act.what != "rollback":  # nothing holds up a way back
         await require_answers(config, registry)
         await require_no_new_breach(bus, config)
+        await require_empty_removed_rows(bus, config, plan.moved)
         await asyncio.to_thread(require_readable_secrets, bus.config, config)
         await asyncio.to_thread(describe_home_moves, bus.config, config)  # refuses to join two homes
     reads_ahead = _reads_ahead(bus, config, dry=dry)

@@ -79,6 +79,7 @@ def keep_access(
     written = _read_values(earlier, registry)
     shared = {names.stored_place(use[:2]) for item in running.connections.values() for use in item.uses}
     shared |= {use[:2] for item in earlier.connections.values() for use in item.uses}
+    shared = {place for place in shared if place[1] not in earlier.rows}  # no file has these sections
     merge = _AccessMerge(now, written, registry, restore, postponed=shared)
 
     def load_merged() -> Config:
@@ -100,6 +101,7 @@ def keep_access(
     # The parameters of a template show their effect only in the expanded routes.
     expanded = _AccessMerge(now_expanded, config.raw_values, registry, restore)
     expanded.keep_in_sections(["route"])
+    expanded.keep_in_targets(earlier.rows)
     if expanded.kept:
         raise AccessConflict("a template gives a route its earlier access", expanded.kept)
     for name in sorted(restore - of_uses - merge.restored - expanded.restored):
@@ -256,6 +258,11 @@ class _AccessMerge:
         for kind in kinds:
             for name, section in self.values.get(kind, {}).items():
                 self._keep_within(section, self._now.get(kind, {}).get(name), (kind, name))
+
+    def keep_in_targets(self, names: Collection[str]) -> None:
+        for name, section in self.values.get("target", {}).items():
+            if name in names:
+                self._keep_within(section, self._now.get("target", {}).get(name), ("target", name))
 
     def keep_postponed(self, expanded: _AccessMerge) -> bool:
         """Copies the present logins into the sections that use a `[connection.NAME]`, which show their server and login

@@ -40,10 +40,10 @@ def _list_uses(config: Config) -> set[tuple[Place, str]]:
     return uses
 
 
-def require_readable_secrets(before: Config, after: Config) -> None:
+def require_readable_secrets(before: Config, after: Config, next_step: str = "run esb apply") -> None:
     """Raises ConfigError if this process cannot read a new or changed secret."""
     faults = _find_faults(after, list_changed_secrets(before, after))
-    hint = "let the bus read it, then run esb apply"
+    hint = f"let the bus read it, then {next_step}"
     problems = [Problem(SecretMissing.code, printable(fault), hint) for fault in faults.values()]
     if problems:
         raise ConfigError(problems)

@@ -153,7 +153,6 @@ def _describe_failure(error: BaseException) -> str:
 async def probe_new_targets(bus: Bus, config: Config, registry: Registry) -> None:
     """Probes every target that is new or changed in a configuration, and the sources of new routes. Raises
     TargetsUnreachable and ConfigError."""
-    services = bus.services.for_config(config, registry)
     fresh: list[tuple[str, str, ComponentSpec]] = [
         (spec.name, f"target.{spec.name}", spec) for spec in targets_to_open(bus.config, config) if spec.off is None
     ]
@@ -162,6 +161,11 @@ async def probe_new_targets(bus: Bus, config: Config, registry: Registry) -> Non
         for route, spec in list_new_sources(bus.config, config)
         if route not in bus.config.routes
     ]
+    await probe_parts(bus.services.for_config(config, registry), fresh)
+
+
+async def probe_parts(services: BusServices, fresh: Sequence[tuple[str, str, ComponentSpec]]) -> None:
+    """Probes sources and targets, each given with its label and its subject. Raises TargetsUnreachable."""
     with trying_secrets():
         services.open_auths()
         answers = await asyncio.gather(*(_probe(spec, subject, services) for _, subject, spec in fresh))

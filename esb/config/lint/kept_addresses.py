@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from esb.config.sections.files.overlay import ComponentNames
 from esb.config.sections.option_values import leaves
+from esb.config.sections.rows.reader import list_row_lookups
 from esb.config.specs.components import Place
 from esb.config.toml.answers import offer_answers
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
@@ -62,6 +63,15 @@ def check_kept_addresses(
             continue
         message = f"{message_prefix(place)}the environment {fault}, so messages can reach the wrong system"
         diagnostics.block(place, "W277", message, _offer_address(place, after, Path(file).name))
+
+
+def check_kept_rows(values: Mapping[str, Any], file: str, diagnostics: Diagnostics) -> None:
+    """Reports W277 for each lookup with `templates` for which the environment in `file` names no `csv`."""
+    for name in list_row_lookups(values):
+        place = ("lookup", name, "csv")
+        if diagnostics.source_map.require_location(place).file.name != file:
+            message = f"{message_prefix(place)}the environment keeps these rows, so messages can reach the wrong system"
+            diagnostics.block(place, "W277", message, _offer_address(place, values, Path(file).name))
 
 
 def _offer_address(place: Place, values: Mapping[str, Any], file: str) -> str:

@@ -77,6 +77,7 @@ def _find_unused(config: Config) -> Iterator[Place]:
 def _find_unused_tables(config: Config, steps: Sequence[StepSpec]) -> Iterator[Place]:
     """Lookups and decision tables that neither a step nor an expression names: `lookup("plants", ...)`."""
     lookups = {step.effect.lookup for step in steps}
+    lookups |= {row.lookup for row in config.rows.values()}
     decisions = {step.effect.decision for step in steps}
     texts = "\n".join(config.file_texts.values())
     for name in config.lookups:

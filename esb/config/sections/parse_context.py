@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
@@ -49,7 +49,7 @@ class ParseContext:
     outside of components' options for a later check.
 
     `incomplete` are the routes and targets with an invalid step; checks that depend on all steps skip them.
-    `base_folder` contains the folder `lookups`.
+    `base_folder` contains the folder `lookups`. `row_targets` has the targets of each lookup with `templates`.
     """
 
     diagnostics: Diagnostics
@@ -60,6 +60,7 @@ class ParseContext:
     expressions: list[ExpressionText] = field(default_factory=list)
     inline_maps: dict[str, MapSpec] = field(default_factory=dict)
     incomplete: set[Place] = field(default_factory=set)
+    row_targets: Mapping[str, Sequence[str]] = field(default_factory=dict)
 
     def folder_of(self, place: Place) -> Path | None:
         """The folder of the file that holds the place; None for the main file's folder."""

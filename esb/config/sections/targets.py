@@ -30,6 +30,7 @@ from esb.plugin.remote_steps import ROUTE_PREFIX, requested_route
 
 _RECIPIENT_KEYS = ("target", "do", "response")
 _CHOICE_KEYS = ("from", "slip", "allow")
+_LOOKUP_PREFIX = "lookup:"
 _WHEN_STUCK = ("block", "skip", "park-key")
 
 DEFAULT_PARTITIONS = 8
@@ -219,12 +220,27 @@ def _read_choice(context: ParseContext, value: Mapping[str, Any], place: Place) 
     chosen = RecipientChoice(place=place, selector=names, slip=selector_key == "slip")
     result: dict[str, RecipientSpec] = {}
     for index, item in enumerate(allowed):
-        for to in _read_recipient(context, item, (*place, "allow", index)):
+        for to in _read_allowed(context, item, (*place, "allow", index)):
             if to.name in result:
                 message = f'{message_prefix(place)}"{to.name}" is in allow twice'
                 context.diagnostics.add(to.place, "E361", message, "leave one out")
             result[to.name] = replace(to, choice=chosen)
     return tuple(result.values())
+
+
+def _read_allowed(context: ParseContext, item: Any, place: Place) -> Sequence[RecipientSpec]:
+    """Reads one item of `allow`. `lookup:NAME` stands for the targets that the rows of this lookup make."""
+    named = item.get("target") if isinstance(item, Mapping) else item
+    if not isinstance(named, str) or not named.startswith(_LOOKUP_PREFIX):
+        return _read_recipient(context, item, place)
+    lookup = named.removeprefix(_LOOKUP_PREFIX)
+    targets = context.row_targets.get(lookup, ())
+    if not targets and ("lookup", lookup, "templates") not in context.diagnostics.unresolved:
+        message = f'{message_prefix(place)}no row of a lookup "{lookup}" makes a target'
+        hint = "name a lookup with templates, and give it at least one row. To stop the last row, fill in its off"
+        context.diagnostics.add(place, "E360", message, hint)
+    items = [{**item, "target": name} if isinstance(item, Mapping) else name for name in targets]
+    return [to for one in items for to in _read_recipient(context, one, place)]
 
 
 def _read_recipient(context: ParseContext, item: Any, place: Place) -> Sequence[RecipientSpec]:

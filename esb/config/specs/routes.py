@@ -229,11 +229,37 @@ class TemplateParameter(Struct, frozen=True, forbid_unknown_fields=True):
 
 class TemplateSpec(Struct, frozen=True, forbid_unknown_fields=True):
     """One `[template.NAME]`: a route with placeholders (`${name}`), and the test that `esb new` writes for a route
-    made from it."""
+    made from it. A template for the rows of a lookup may also have a connection and a target."""
 
-    route: Mapping[str, Any]
+    route: Mapping[str, Any] = {}
+    target: Mapping[str, Any] = {}
+    connection: Mapping[str, Any] = {}
     params: Mapping[str, TemplateParameter] = {}
     about: str = ""
     test: Mapping[str, Any] = {}
     editors: tuple[str, ...] = ()
     approvers: tuple[str, ...] = ()
+
+    @property
+    def parts(self) -> dict[str, Mapping[str, Any]]:
+        """The sections that it makes, by their kind."""
+        parts = {"connection": self.connection, "target": self.target, "route": self.route}
+        return {kind: values for kind, values in parts.items() if values}
+
+
+class RowSpec(Struct, frozen=True, kw_only=True):
+    """A row of a lookup that fills a template. The sections that it makes have its name."""
+
+    name: str
+    lookup: str
+    place: Place
+    template: str
+    key: str
+    off: str
+    was: str
+    kinds: tuple[str, ...] = ()
+    """The kinds of its sections, such as "target"."""
+    values: Mapping[str, Any] = {}
+    """The value of each column that its template uses."""
+    secrets: Mapping[str, str] = {}
+    """The location of each of its own secrets, with the placeholders."""

@@ -21,6 +21,7 @@ from esb.config.tables.lookup import Lookup
 from esb.config.tools import describe as facts
 from esb.config.tools.describe import Fact
 from esb.config.tools.hot_reload_rules import NO_RESTART, same_source, same_target
+from esb.config.tools.row_changes import compare_template_rows
 from esb.message.masking import Mask
 from esb.message.part_names import PartKind
 from esb.message.topic_names import TOPIC_PREFIX
@@ -120,12 +121,36 @@ def compare_configs(before: Config, after: Config) -> list[PartChange]:
     mask = Mask({*before.bus.hide, *after.bus.hide})
     changes = [change for kind in _KINDS for change in _compare_kind(kind, before, after, mask, renames.get(kind, {}))]
     connections = _compare_connections(before, after, mask) if changes else ()
-    return [
+    changes = [
         *connections,
         *_compare_pool_sizes(before, after, mask),
         *changes,
         *_compare_class_limits(before, after, mask),
     ]
+    return _fold_rows(changes, before, after, mask)
+
+
+def _fold_rows(changes: Sequence[PartChange], before: Config, after: Config, mask: Mask) -> list[PartChange]:
+    """Replaces the changes in the sections and secrets of each changed row by one line."""
+    if before.file_texts != after.file_texts:  # the sections may differ for other reasons than their row
+        return list(changes)
+    folded = []
+    replaced = set[tuple[str, str]]()
+    cells = set[tuple[str, str]]()
+    for row in compare_template_rows(before, after):
+        sections = {(kind, side.name) for side in row.sides for kind in side.kinds}
+        sections |= {("secret", name) for side in row.sides for name in side.secrets}
+        is_drained = any(item.how == "drain" and (item.kind, item.name) in sections for item in changes)
+        folded.append(PartChange("row", row.name, row.describe(mask), "drain" if is_drained else "in place"))
+        replaced |= sections
+        cells |= {(side.lookup, f"{side.key}: {column}") for side in row.sides for column in ("off", *side.values)}
+    others = [item for item in changes if (item.kind, item.name) not in replaced]
+    return folded + [item for item in others if item.kind != "lookup" or _name_cell(item) not in cells]
+
+
+def _name_cell(change: PartChange) -> tuple[str, str]:
+    """Returns the lookup of a changed cell, and its `KEY: COLUMN`."""
+    return change.name, ": ".join(change.text.split(": ")[:2])
 
 
 def _compare_connections(before: Config, after: Config, mask: Mask) -> Iterator[PartChange]:

@@ -28,4 +28,6 @@ def used_sections(config: Config, route: RouteSpec, files: Mapping[str, bytes]) 
     text = str([config.raw_values.get(str(place[0]), {}).get(place[1]) for place in places])
     templates = [name for name in files if name.startswith("maps/") and name.removeprefix("maps/") in text]
     names = set(_LOOKUP_CALL.findall(text + "".join(files[name].decode("utf-8", "replace") for name in templates)))
+    parts = {str(place[1]) for place in places if place[0] in ("route", "target")}
+    names |= {config.rows[name].lookup for name in parts if name in config.rows}
     return places | {("lookup", name) for name in (config.lookups if "" in names else names)}

@@ -197,7 +197,7 @@ async def apply_draft(control: ControlBus, draft: TableDraft) -> TableOutcome:
         )
         if bus.cluster.node.is_clustered and len(contents) > MAX_OFFER_BYTES:
             raise BadRequest(f"{table.name} is too large to be sent to other nodes. Change its file on each of them")
-        await apply_change(bus, change, contents)
+        await apply_change(bus, change, contents, is_first=True)
         report_trouble(bus, table.name, "")
     known = [answer["newest"].get(table.name, 0.0) for answer in asked.answers.values() if "newest" in answer]
     offers = await make_offers(control, {table.name: min([last, *known])})

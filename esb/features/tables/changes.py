@@ -58,6 +58,7 @@ from esb.features.drafts import queries
 from esb.features.tables import history
 from esb.features.tables.history import TableChange, unpack_contents
 from esb.features.tables.open_edits import drop_rolled_back, read_all_edits, read_disk, record_change
+from esb.features.tables.template_rows import require_safe_rows, try_logins
 
 _READ_ONLY: Final = (errno.EROFS, errno.EACCES, errno.EPERM, errno.EBUSY)
 """EBUSY is the error of a rename onto a file that is mounted by itself."""
@@ -120,10 +121,11 @@ def _at_table(name: str, problem: Problem) -> Problem:
     return replace(problem, file=name, line=None, column=None)
 
 
-async def apply_change(bus: Bus, change: TableChange, contents: bytes) -> None:
+async def apply_change(bus: Bus, change: TableChange, contents: bytes, *, is_first: bool = False) -> None:
     """Puts a change of a table into effect, writes its file, and adds it to the history.
 
-    The caller holds `files_lock`. Raises TableConflict, ConfigError and StoreError.
+    `is_first` means that no worker or node has the change yet, so the logins of its rows may still refuse it. The
+    caller holds `files_lock`. Raises TableConflict, ConfigError, TargetsUnreachable and StoreError.
     """
     running = bus.config
     _, content = await asyncio.to_thread(unpack_contents, contents)
@@ -139,6 +141,9 @@ async def apply_change(bus: Bus, change: TableChange, contents: bytes) -> None:
         with building_config():  # not for a review, whose garbage would stay for ever
             config, _ = await load_changed(bus, change.name, content, folder)
         await require_rules(bus, change.name, config)
+        if is_first:
+            await require_safe_rows(bus, config)
+            await try_logins(bus, config)
         commit = partial(_commit, bus, running, config, change, contents)
         await switch_config(bus, config, bus.registry, is_from_files=False, commit=commit)
         if trial is not None and trial.state == "undone" and bus.parts[CanarySlot].trial is None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator, Sequence
+from functools import partial
 from itertools import chain, islice
 from pathlib import Path
 from typing import Final
@@ -21,7 +22,7 @@ from esb.config.tables.misread_cells import MISREAD_CODE
 from esb.dry_run.impact import ImpactComparison, compare_newest
 from esb.dry_run.replan import Replanner
 from esb.engine.store.sqlite.locations import find_stores
-from esb.errors import ConfigError, DecodeError, Problem, with_hint
+from esb.errors import ConfigError, DecodeError, Problem, counted, with_hint
 from esb.features.tables import history
 from esb.features.tables.aftermath import targets_of
 from esb.features.tables.catalog import with_feeding_routes
@@ -30,12 +31,14 @@ from esb.features.tables.conditions import warn_of_unreachable
 from esb.features.tables.conflicts import find_conflicts, is_superseded, version_of_others
 from esb.features.tables.differences import compare_rows
 from esb.features.tables.draft import DraftRows, TableDraft, draft_json, open_draft, read_rows
+from esb.features.tables.held_items import examine_held, has_its_row_now, of_routes
 from esb.features.tables.open_edits import read_disk
 from esb.features.tables.readings import cells_of_changes, read_cells
 from esb.features.tables.requests import ReviewRequest
 from esb.features.tables.responses import CellProblem, Review, RowChange
 from esb.features.tables.slips import find_slips, find_taken_back
 from esb.features.tables.table import Row, Table, is_blank
+from esb.features.tables.template_rows import describe_rows
 from esb.features.tables.trial import open_version
 from esb.features.tables.views import describe_tables
 
@@ -89,6 +92,7 @@ async def review_draft(control: ControlBus, request: ReviewRequest) -> Review:
     try:
         async with open_version(control.require_bus(), table, data, is_draft=True) as (changed, warnings):
             await _add_effects(control, request, table, changed, review)
+            await _add_template_rows(control, table, changed, review)
     except ConfigError as error:
         return {**review, "errors": await asyncio.to_thread(list, _at_cells(table, content.rows, data, error.problems))}
     review["warnings"].extend(await asyncio.to_thread(list, _at_cells(table, content.rows, data, warnings)))
@@ -132,6 +136,19 @@ def _at_cells(table: Table, rows: Sequence[Row], data: bytes, problems: Sequence
             yield {**found, "row": id, "number": number, "column": column}
         elif is_own or problem.severity == "error":
             yield found
+
+
+async def _add_template_rows(control: ControlBus, table: Table, changed: Replanner, review: Review) -> None:
+    """Tells the approver where the messages of each changed row will go, and how many held ones it releases."""
+    if not any(use.options.get("templates") for use in table.uses):
+        return
+    bus = control.require_bus()
+    lines = await describe_rows(bus, changed.config)
+    examine = partial(has_its_row_now, table, running_replanner(bus), changed, ())
+    released = [item async for item in examine_held(control, of_routes(table.routes), examine, only_messages=True)]
+    if released:
+        lines.append(f"{counted(len(released), 'held message', 'held messages')} will be released")
+    review["warnings"] += [_of_table(table, line) for line in lines]
 
 
 async def _add_effects(

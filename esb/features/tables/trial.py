@@ -16,6 +16,7 @@ from esb.errors import Problem
 from esb.features.tables.catalog import with_feeding_routes
 from esb.features.tables.changes import load_changed, require_rules
 from esb.features.tables.table import Table
+from esb.features.tables.template_rows import require_safe_rows
 from esb.message.temporary_files import temporary_folder
 
 
@@ -32,6 +33,7 @@ async def open_version(
         config, warnings = await load_changed(bus, table.name, content, folder / "files")
         if is_draft:
             warnings = [*await require_rules(bus, table.name, config), *warnings]
+            await require_safe_rows(bus, config)
         routes = await asyncio.to_thread(with_feeding_routes, config, table.routes)
         if is_draft:  # its review looks for subscribers that would fail
             routes = set(RouteGraph(config.routes).paths(routes))

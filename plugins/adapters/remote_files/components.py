@@ -224,6 +224,7 @@ def _source(name: str, about: str, options: type[Any], library: str, server: str
         own_braces=("done", "bad"),
         source_fields=lambda options: [*file_fields(options.unpack), "path", "folder", "mtime"],
         calls=_calls,
+        private_keys=("key", "passphrase") if name == "sftp" else (),
         open=open_source,
         traits=lambda options: ["polls", "runs at open", "waits"],  # some servers let a file be read only once
         trusted=True,
@@ -251,6 +252,7 @@ def _target(name: str, about: str, options: type[Any], library: str, server: str
         options=options,
         main="url",
         calls=_calls,
+        private_keys=("key", "passphrase") if name == "sftp" else (),
         responds=lambda options: "no",
         locations=lambda options: _locations(options, path_pattern(options.url, options.name)),
         open=open_target,

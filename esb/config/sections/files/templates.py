@@ -75,7 +75,10 @@ def _as_text(value: Any) -> str:
 
 
 class RouteTemplates:
-    """Reads each `[template.NAME]`, and expands the routes that use one. `specs` has the valid templates by name."""
+    """Reads each `[template.NAME]`, and expands the routes that use one.
+
+    `specs` has the valid templates for routes by name, and `row_specs` those for the rows of lookups.
+    """
 
     def __init__(self, merged: Mapping[str, Any], diagnostics: Diagnostics, components: ComponentNames) -> None:
         self._merged = merged
@@ -83,8 +86,12 @@ class RouteTemplates:
         self._components = components
         named = merged.get("template")
         self._raw_templates = named if isinstance(named, Mapping) else {}
+        self.names = self._raw_templates.keys()
+        self.row_names = _list_row_templates(merged)
         read = {name: self._read_template(name, value) for name, value in self._raw_templates.items()}
-        self.specs = {name: spec for name, spec in read.items() if spec is not None}
+        valid = {name: spec for name, spec in read.items() if spec is not None}
+        self.specs = {name: spec for name, spec in valid.items() if not _needs_row(spec)}
+        self.row_specs = {name: spec for name, spec in valid.items() if name in self.row_names}
 
     def expand_routes(self) -> Mapping[str, Any]:
         """Returns the values with every route of a template written out. Routes that cannot be made are left out."""
@@ -111,8 +118,10 @@ class RouteTemplates:
             if not _PARAMETER_NAME.fullmatch(parameter):
                 message = f'"{parameter}" cannot be a parameter'
                 self._diagnostics.add((*place, "params", parameter), "E114", message, "write a-z 0-9 _", key=True)
-        for path, gap in _placeholders({"route": spec.route, "test": spec.test}):
-            if gap not in spec.params:
+        if not spec.parts:
+            self._diagnostics.add(place, "E111", f'template "{name}": "route" is missing', "add route = ...", key=True)
+        for path, gap in list_placeholders({"route": spec.route, "test": spec.test}):
+            if gap not in spec.params and name not in self.row_names:
                 message = f'template "{name}": no parameter named "{gap}"'
                 hint = f"{suggest_name(gap, spec.params)} (for the string itself write $${{{gap}}})"
                 self._diagnostics.add((*place, *path), "E273", message, hint)
@@ -174,6 +183,9 @@ class RouteTemplates:
         elif not isinstance(name, str) or name not in self._raw_templates:
             message = f'route "{place[1]}": no template named "{name}"'
             self._diagnostics.add((*place, "template"), "E272", message, suggest_name(str(name), self._raw_templates))
+        elif name in self.row_specs and name not in self.specs:
+            message = f'route "{place[1]}": template "{name}" is for the rows of a lookup'
+            self._diagnostics.add((*place, "template"), "E272", message, "add a row to a lookup that has this template")
         return self.specs.get(name) if isinstance(name, str) else None
 
     def _record_origin(self, value: Any, path: Place, place: Place) -> None:
@@ -194,7 +206,20 @@ class RouteTemplates:
             self._record_origin(item, (*path, key), (*place, key))
 
 
-def _placeholders(value: Any) -> Iterator[tuple[Place, str]]:
+def _list_row_templates(merged: Mapping[str, Any]) -> set[str]:
+    """Returns the templates that a lookup names, and those that have a connection or a target."""
+    named = {text for path, text in leaves(merged.get("lookup")) if path[1:2] == ("templates",)}
+    made = {path[0] for path, _ in leaves(merged.get("template")) if path[1:2] in (("connection",), ("target",))}
+    return set(map(str, named | made))
+
+
+def _needs_row(spec: TemplateSpec) -> bool:
+    """Whether a template makes more than a route, or uses columns that are no parameters."""
+    gaps = {gap for _, gap in list_placeholders([spec.route, spec.test])}
+    return bool(spec.connection or spec.target or gaps - spec.params.keys())
+
+
+def list_placeholders(value: Any) -> Iterator[tuple[Place, str]]:
     """Every parameter that a value uses, with its path."""
     for path, leaf in leaves(value):
         for text in (*path, leaf):

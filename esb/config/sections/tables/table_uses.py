@@ -84,6 +84,7 @@ def check_table_rights(config: Config, diagnostics: Diagnostics) -> None:
     uses = [] if diagnostics.errors else list(find_table_uses(config))
     check_listed_names(config, _list_names(config, uses), diagnostics)
     approved = {use.name for use in uses if use.options.get("approvers")}
+    with_parts = {use.name for use in uses if use.options.get("templates")}
     for use in uses:
         for key in ("editors", "approvers"):
             for index, name in enumerate(use.options.get(key, ())):
@@ -92,6 +93,7 @@ def check_table_rights(config: Config, diagnostics: Diagnostics) -> None:
                     diagnostics.add((*use.place, key, index), "E940", f'{key}: there is no user "{name}"', hint)
             if use.options.get(key) and use.options.get("sql"):
                 diagnostics.add((*use.place, key), "E940", "rows from a database cannot be edited", f"leave {key} out")
-        if config.bus.approve and use.options.get("editors") and use.name not in approved:
-            message = "with [bus] approve, a table with editors needs approvers"
+        if (config.bus.approve or use.name in with_parts) and use.options.get("editors") and use.name not in approved:
+            cause = "[bus] approve" if config.bus.approve else "templates"
+            message = f"with {cause}, a table with editors needs approvers"
             diagnostics.add((*use.place, "editors"), "E940", message, 'write approvers = ["NAME"]')

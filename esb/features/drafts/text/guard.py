@@ -168,6 +168,7 @@ def _check(allowance: Allowance, disk: Outline, draft: Outline) -> Iterator[Prob
     fixed: list[Place] = [("bus", key) for key in FIXED_BUS_KEYS if old.get(key) != new.get(key)]
     if disk.values.get("include") != draft.values.get("include"):
         fixed.append(("include",))
+    fixed += [place for place, value in draft.row_settings.items() if disk.row_settings.get(place) != value]
     for place in fixed:
         yield draft.source_map.locate(place, Problem("C951", f"a draft cannot change {place[-1]}", "change it on disk"))
     refused: set[Place] = set()

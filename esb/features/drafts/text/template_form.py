@@ -9,12 +9,12 @@ from typing import Any, Final
 from esb.config.model import Config
 from esb.config.sections.files.templates import fill_placeholders, format_template_route
 from esb.config.sections.option_values import leaves
+from esb.config.sections.rows.cell_addresses import check_addresses
 from esb.config.specs.routes import TemplateParameter, TemplateSpec
 from esb.config.toml.keys import CONNECTION
 from esb.config.toml.structs import NAME_PATTERN
 from esb.errors import ConfigError, Problem
 from esb.expressions.secret_references import REFERENCE
-from esb.features.drafts.text.form_addresses import check_addresses
 from esb.features.drafts.text.outline import read_outline
 from esb.plugin.option_types import Expression
 from esb.plugin.registry import Registry
@@ -55,7 +55,10 @@ def write_form_route(config: Config, registry: Registry, template: str, route: s
         message = "write at most 48 lower-case letters, digits and hyphens, and begin with a letter or digit"
         problems.append(Problem("C951", message, place=ROUTE_FIELD))
     problems += () if problems else check_secret_names(spec, values)
-    problems += () if problems else dict.fromkeys(check_addresses(spec, values, config.var, registry.names("source")))
+    if not problems:
+        known = {name: values.get(name, parameter.default) for name, parameter in spec.params.items()}
+        faults = dict.fromkeys(check_addresses(spec.route, known, values, config.var, registry.names("source")))
+        problems += [Problem("C951", advice, place=name) for name, advice in faults]
     if problems:
         raise ConfigError(problems)
     for name in values:

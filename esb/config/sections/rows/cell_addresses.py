@@ -1,4 +1,4 @@
-"""Keeps each field of a form within its part of an address: scheme, host, path or query (RFC 3986, section 3). Pure."""
+"""Keeps each cell of a row within its part of an address: scheme, host, path or query (RFC 3986, section 3). Pure."""
 
 from __future__ import annotations
 
@@ -9,11 +9,9 @@ from urllib.parse import unquote
 
 from esb.config.sections.files.templates import fill_placeholders
 from esb.config.sections.option_values import leaves
-from esb.config.specs.routes import TemplateSpec
 from esb.config.toml.keys import CONNECTION
-from esb.errors import Problem
 
-_FIELD: Final = re.compile(r"(?<!\$)\$\{([a-z][a-z0-9_]*)\}")
+FIELD: Final = re.compile(r"(?<!\$)\$\{([a-z][a-z0-9_]*)\}")
 _VARIABLE: Final = re.compile(r"\{\s*var\.(\w+)\s*\}")
 _URL: Final = re.compile(r"([A-Z]+ +)?([\w+:-]+:)?//")
 _WITHOUT_SCHEME: Final = re.compile(r"([\w.-]+:\d+,? *|[\w-]+\.[\w.-]+:\w+,? *)+|[\w.+-]+@[\w.-]+")
@@ -22,35 +20,40 @@ _ODBC: Final = re.compile(r"(^|[;:])\s*(driver|dsn|server)=", re.IGNORECASE)
 
 
 def check_addresses(
-    spec: TemplateSpec, given: Mapping[str, Any], variables: Mapping[str, Any], adapters: Collection[str] = ()
-) -> Iterator[Problem]:
-    """Reports the form fields whose value would escape from its part of an address, such as the host.
+    values: Mapping[str, Any],
+    known: Mapping[str, Any],
+    given: Collection[str],
+    variables: Mapping[str, Any],
+    adapters: Collection[str] = (),
+) -> Iterator[tuple[str, str]]:
+    """Yields each `given` field of a template whose value would escape from its part of an address, with advice.
 
     Only the first such field of each address is reported. Beside a connection, the keys of the `adapters` hold a path.
     """
-    known = {name: given.get(name, parameter.default) for name, parameter in spec.params.items()}
-    marks = known | {name: f"${{{name}}}" for name in given}
-    with_connection = {path[:-1] for path, _ in leaves(spec.route) if path[-1] == CONNECTION}
-    for path, written in leaves(spec.route):
+    marks = {**known} | {name: f"${{{name}}}" for name in given}
+    with_connection = {path[:-1] for path, _ in leaves(values) if path[-1] == CONNECTION}
+    for path, written in leaves(values):
+        if "${" not in str(written):
+            continue
         text = str(fill_placeholders(written, marks))
         text = _VARIABLE.sub(lambda found: str(variables.get(found[1], found[0])), text)
         if path[:-1] in with_connection and path[-1] in ("path", *adapters):
             text = f"//server/{text}"
-        shape = _FIELD.sub("X", text)
+        shape = FIELD.sub("X", text)
         text = f"//{text}" if _WITHOUT_SCHEME.fullmatch(shape) else text
-        for field in (field for field in _FIELD.finditer(text) if field[1] in given):
-            value = str(given[field[1]])
+        for field in (field for field in FIELD.finditer(text) if field[1] in given):
+            value = str(known[field[1]])
             before = text[: field.start()]
             after = text[field.end() :]
-            filled = _FIELD.sub(lambda other: str(known.get(other[1])), before)
+            filled = FIELD.sub(lambda other: str(known.get(other[1])), before)
             if _ODBC.search(shape):
                 fault = "no ;" if ";" in value else ""
             elif _URL.match(shape) or text.startswith("//"):
-                fault = _find_fault(value, filled, _FIELD.sub("", before), _FIELD.sub("", after))
+                fault = _find_fault(value, filled, FIELD.sub("", before), FIELD.sub("", after))
             else:
                 continue
             if fault:
-                yield Problem("C951", f"this field is a part of an address: write {fault}", place=field[1])
+                yield field[1], f"this field is a part of an address: write {fault}"
                 break
 
 

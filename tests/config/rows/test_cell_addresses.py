@@ -1,9 +1,8 @@
-"""A field of a form stays within its part of an address."""
+"""A cell of a row stays within its part of an address."""
 
 import pytest
 
-from esb.config.specs.routes import TemplateParameter, TemplateSpec
-from esb.features.drafts.text.form_addresses import check_addresses
+from esb.config.sections.rows.cell_addresses import check_addresses
 
 
 @pytest.mark.parametrize(
@@ -31,13 +30,15 @@ from esb.features.drafts.text.form_addresses import check_addresses
     ],
 )
 def test_a_field_stays_within_its_part(text: str, right: str, wrong: str) -> None:
-    params = {"a": TemplateParameter(), "base": TemplateParameter(default="https://example.org")}
-    spec, variables = TemplateSpec({"from": {"poll": text}}, params), {"base": "https://example.org"}
-    refused = [value for value in f"{right} {wrong}".split() if list(check_addresses(spec, {"a": value}, variables))]
+    route = {"from": {"poll": text}}
+    base = {"base": "https://example.org"}
+    values = f"{right} {wrong}".split()
+    refused = [value for value in values if list(check_addresses(route, {**base, "a": value}, ["a"], base))]
     assert refused == wrong.split()
 
 
 @pytest.mark.parametrize("key", ["path", "poll"])
 def test_a_field_stays_within_its_part_behind_a_connection(key: str) -> None:
-    spec = TemplateSpec({"from": {"connection": "erp", key: "/orders?shop=${a}"}}, {"a": TemplateParameter()})
-    assert [len(list(check_addresses(spec, {"a": value}, {}, ["poll"]))) for value in ("1", "1&all=1")] == [0, 1]
+    route = {"from": {"connection": "erp", key: "/orders?shop=${a}"}}
+    faults = [list(check_addresses(route, {"a": value}, ["a"], {}, ["poll"])) for value in ("1", "1&all=1")]
+    assert list(map(len, faults)) == [0, 1]

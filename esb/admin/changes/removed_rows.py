@@ -1,0 +1,65 @@
+"""Refuses to remove a row of a lookup whose messages are still open, because the name's next owner could get them."""
+
+from __future__ import annotations
+
+import asyncio
+import sqlite3
+from collections import Counter
+from collections.abc import Collection
+from typing import Final, get_args
+
+from esb.config.model import Config
+from esb.config.names.renames import list_parts
+from esb.engine.bus import Bus
+from esb.engine.store.reader import query_store
+from esb.engine.store.sqlite.locations import find_stores
+from esb.errors import ConfigError, Problem, counted
+from esb.message.part_names import PartKind
+
+StoredPart = tuple[str, str]
+"""The kind of a part, and its name in the store."""
+
+_OPEN_ITEMS: Final = """SELECT 'target', target, rows FROM waiting
+UNION ALL SELECT 'target', target, count(*) FROM delivery WHERE state IN ('dead', 'parked') GROUP BY target
+UNION ALL SELECT 'route', route, count(*) FROM message WHERE state IN ('quarantined', 'unmatched', 'dead')
+    AND NOT EXISTS (SELECT 1 FROM delivery WHERE delivery.message = message.id) GROUP BY route
+UNION ALL SELECT 'route', route, count(*) FROM message WHERE stage <> '' GROUP BY route"""
+
+
+def _read_open_items(db: sqlite3.Connection) -> Counter[StoredPart]:
+    counts = Counter[StoredPart]()
+    for kind, name, count in db.execute(_OPEN_ITEMS):
+        counts[kind, name] += count
+    return counts
+
+
+async def count_open_items(bus: Bus) -> Counter[StoredPart]:
+    """Counts the waiting and held messages and deliveries of each route and target, in all stores of this machine."""
+    counts = Counter[StoredPart]()
+    for store in find_stores(bus.cluster.workers.folder).values():
+        counts += await asyncio.to_thread(query_store, store, _read_open_items)
+    return counts
+
+
+def list_lone_parts(config: Config, other: Config) -> dict[StoredPart, str]:
+    """Returns the routes and targets of rows that the `other` configuration lacks, each with the name of its row."""
+    return {
+        (kind, config.names.stored(kind, name)): name
+        for name, row in config.rows.items()
+        for kind in get_args(PartKind)
+        if kind in row.kinds and config.names.stored(kind, name) not in list_parts(kind, other)
+    }
+
+
+async def require_empty_removed_rows(bus: Bus, config: Config, moved: Collection[str] = ()) -> None:
+    """Raises ConfigError if `config` lacks a running row with open items. Those of `moved` targets have a new place."""
+    removed = list_lone_parts(bus.config, config)
+    counts = await count_open_items(bus) if removed else Counter[StoredPart]()
+    hint = "fill in its column off instead. For a new name, write the former one into the column was"
+    problems = []
+    for (kind, stored), row in removed.items():
+        if counts[kind, stored] and not (kind == "target" and stored in moved):
+            items = counted(counts[kind, stored], "waiting or held item", "waiting or held items")
+            problems.append(Problem("E278", f'row "{row}" cannot be removed: its {kind} has {items}', hint))
+    if problems:
+        raise ConfigError(problems)
