@@ -39,6 +39,7 @@ ON_DEMAND: Final = {
     "formats.text": "codec text",
     "formats.xlsx": "codec xlsx",
     "formats.yaml": "codec yaml",
+    "formats.zip": "codec zip",
     "steps.answers": "step answers",
     "steps.ask": "step ask",
     "steps.cases": "step cases",

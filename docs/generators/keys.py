@@ -244,7 +244,8 @@ def _format_components(names: Sequence[str], components: Mapping[str, Component[
         parts.append(f"### {title}")
         parts += [f"Needs `pip install {shlex.join(EXTRAS[extra])}`." for extra in sorted(set(item.needs.values()))]
         own = [row for row in own if row not in shared]
-        parts.append(_format_keys(title, own, components) if own else "All its keys are in the shared table below.")
+        without_table = "All its keys are in the shared table below." if shared else "It has no keys."
+        parts.append(_format_keys(title, own, components) if own else without_table)
     if shared:
         title = "Shared keys of " + " and ".join(dict.fromkeys(f"`{item.name}`" for item in items))
         parts += [f"### {title}", _format_keys(title, shared, components)]

@@ -26,6 +26,10 @@ class Program(Protocol):
         for lack of a value raises MissingField."""
         return element_text(self.evaluate(scope))
 
+    def truth_in_group(self, message: Message, bodies: Sequence[Any], /) -> Any:
+        """Evaluates a condition over a message, with these bodies as the variable `group`."""
+        ...
+
     def keeps(self, message: Message, /) -> Any:
         """Evaluates the condition of a filter. If an absent name decides it, the route's `missing` applies."""
         return self.truth(message)

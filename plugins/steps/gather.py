@@ -29,12 +29,14 @@ from esb import (
 
 SPLIT_PARTS = "split"
 """The key that groups the parts of one split message."""
+_TOO_LARGE_FOR_WHEN = "when is still false, and it can see at most 1,000 messages within max_size"
 _MESSAGE_VALUE = re.compile(r"\{.*(?<![\w.])(?:body|header|local|source|parent|part|raw|xpath)\b", re.DOTALL)
 
 
 class Until(Struct, frozen=True, forbid_unknown_fields=True):
     """The conditions that complete a group of `gather`, of which one is enough: the number of messages, no further
-    message for a time, the group's age, or a message for which `when` is true.
+    message for a time, the group's age, or a message for which `when` is true. In `when`, `group` has the bodies of all
+    its messages so far.
     """
 
     count: Template | None = None
@@ -76,12 +78,20 @@ class Gather(Fold):
         self._key = key
         self._count = count
         self._when = when
+        self._reads_group = when is not None and when.reads("group")
+        self.fold_with_items = self._fold if self._reads_group else None
 
     def key(self, message: Message) -> str:
         return "" if self.of_parts else self._key.key(message)
 
     def fold(self, state: Any, message: Message, now: float) -> Folded:
-        """Adds a message to its group, and returns the group's new state and deadline, or its end."""
+        return self._fold(state, message, now, ())
+
+    def _fold(self, state: Any, message: Message, now: float, earlier: Sequence[Any] | None) -> Folded:
+        """Adds a message to its group, and returns the group's new state and deadline, or its end.
+
+        `earlier` has the bodies that came before, for `when`. It is None if they are too many.
+        """
         if state is not None and "ended" in state:
             return self._handle_late(state)
         _check_body(message.body, self._options.into)
@@ -90,7 +100,10 @@ class Gather(Fold):
         expected = None if self._count is None else _parse_count(self._count.fill(message))
         if expected is not None and count >= expected:
             return self._end_group("count", now, item=message.body, place=count)
-        if self._when is not None and self._when.truth(message) is True:
+        if earlier is None:
+            lacks = "" if self._options.whole is False else _TOO_LARGE_FOR_WHEN
+            return self._end_group("limit", now, item=message.body, place=count, lacks=lacks)
+        if self._is_when_true(message, earlier):
             is_short = expected is not None and _has_count_of_message(self._options.until)
             lacks = self._describe_lack(count, expected) if is_short else ""
             return self._end_group("when", now, item=message.body, place=count, lacks=lacks)
@@ -99,6 +112,13 @@ class Gather(Fold):
         place = count if message.part is None or not self.of_parts else message.part["index"]
         state = {"n": count, "began": began, "count": expected}
         return Folded(state=state, due=min(deadlines, default=None), item=message.body, place=place)
+
+    def _is_when_true(self, message: Message, earlier: Sequence[Any]) -> bool:
+        if self._when is None:
+            return False
+        if self._reads_group:
+            return self._when.truth_in_group(message, [*earlier, message.body]) is True
+        return self._when.truth(message) is True
 
     def _describe_lack(self, count: int, expected: int | None) -> str:
         """Says what an incomplete group lacks, or returns "" if it may go on."""
@@ -170,7 +190,8 @@ def _has_count_of_message(until: Until) -> bool:
 
 def _check_body(body: Any, into: str) -> None:
     if type(body) is bytes:
-        raise MessageError("gather: the body has not been read. Add a read before it", code="M280", place="body")
+        advice = "Add a read before it, or for a file such as a PDF a map with base64.encode(raw)"
+        raise MessageError(f"gather: the body has not been read. {advice}", code="M280", place="body")
     if into == "merge" and not isinstance(body, Mapping):
         raise MessageError("gather: only bodies with fields can be merged", code="M343", place="body")
 

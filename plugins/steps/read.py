@@ -214,6 +214,8 @@ def _namespaces(options: ReadOptions, context: Context) -> Mapping[str, str]:
 
 def _open(options: ReadOptions, context: Context) -> AbstractAsyncContextManager[Read]:
     codec = context.codec(options.format, options.codec_options)
+    if (check_reading := CodecMembers.of(codec).check_reading) is not None:
+        check_reading()
     if (with_columns := CodecMembers.of(codec).with_columns) is not None:
         codec = with_columns(context.named_columns)
     types = _tree_types(options, codec, context)

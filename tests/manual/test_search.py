@@ -79,6 +79,12 @@ def test_an_exact_name_finds_its_definition_first(name: str, place: str, line: s
     assert line in search_manual(build_index(ROOT / "docs"), name, max_hits=1)[0].line
 
 
+@pytest.mark.slow
+def test_questions_of_other_products_find_their_page_first() -> None:
+    assert find("a fallback for a failed call")[0] == "tasks/patterns/content-enricher.md#a-fallback-for-a-failed-call"
+    assert find("compare two data sets")[0].startswith("tasks/jobs/compare-two-data-sets.md")
+
+
 def test_every_key_function_command_and_code_is_a_name() -> None:
     names = {name for entry in build_index(ROOT / "docs").entries for name in entry.names}
     codes = {page.stem for page in (ROOT / "docs" / "reference" / "errors").glob("*.md")}

@@ -33,7 +33,7 @@ FORMATS = {
     "protobuf": (', schema = "contracts/r.proto"', "", "body.at"),
 }
 """The options of both steps, those of the write alone, and the field that is read again."""
-OF_OTHER_SPELLING = {"text", "fixed", "copybook", "hl7", "astm", "edifact", "x12", "json_schema"}
+OF_OTHER_SPELLING = {"text", "fixed", "copybook", "hl7", "astm", "edifact", "x12", "json_schema", "zip"}
 """A layout or an expression spells their times, or they are JSON."""
 
 

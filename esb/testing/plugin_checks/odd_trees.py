@@ -29,6 +29,8 @@ def _fields(tree: Any, key: str = "") -> Iterator[tuple[str, str]]:
     elif isinstance(tree, list):
         for item in tree:
             yield from _fields(item, key)
+    elif isinstance(tree, bytes):
+        yield from _fields(tree.decode(errors="surrogateescape"), key)
     elif tree is not None and tree != "":
         yield key, "true" if str(tree) == "True" else str(tree)
 

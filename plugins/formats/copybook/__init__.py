@@ -1,7 +1,8 @@
 """The codec `copybook`: COBOL records, described by their copybook.
 
 It supports EBCDIC code pages, zoned, packed and binary numbers, REDEFINES and OCCURS. `layout` parses the copybook,
-`records` reads and writes records, `numbers` their numbers. Begin with `codec`.
+`records` reads and writes records, `numbers` their numbers, and `levels` chooses among kinds of records.
+Begin with `codec`.
 """
 
 from __future__ import annotations

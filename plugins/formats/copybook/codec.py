@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final
 
 from esb_plugins.formats.copybook.layout import InvalidCopybook, Item, all_items, check_names, parse_copybook
+from esb_plugins.formats.copybook.levels import LEVEL_FIELD, Levels
 from esb_plugins.formats.copybook.numbers import NumberFormat
 from esb_plugins.formats.copybook.options import Options
 from esb_plugins.formats.copybook.records import RecordFormat
@@ -56,21 +57,35 @@ def split_lines(chunks: Iterable[bytes], line_end: re.Pattern[bytes], max_bytes:
 
 
 class CopybookCodec:
-    """Reads and writes records of one layout."""
+    """Reads and writes records of one copybook."""
 
     wants_types = True
     media_type = "application/octet-stream"
 
-    def __init__(self, options: Options, record: Item, records: RecordFormat) -> None:
+    def __init__(self, options: Options, levels: Levels) -> None:
         self._options = options
-        self._record = record
-        self._records = records
+        self._levels = levels
+        self._sizes = {level.size for level in levels.items}
+        self._size = max(self._sizes)
+        self._has_variable_length = len(self._sizes) > 1 or any(level.has_variable_length for level in levels.items)
         self._line_end = "\n".encode(options.encoding)
         self._end_mark = "\x1a".encode(options.encoding)
         self._line_ends = line_end_pattern(options.encoding)
-        self._is_text = not any(item.kind in ("packed", "binary") for item in all_items(record))
+        self._is_text = not any(item.kind in ("packed", "binary") for one in levels.items for item in all_items(one))
         self._has_lines = self._is_text and options.ends == "line"
         self.encoding: str = options.encoding
+
+    def check_reading(self) -> None:
+        """Raises OptionError if the options do not say which level a record has, or where it ends."""
+        names = [level.name for level in self._levels.without_condition]
+        if len(names) > 1:
+            message = f"{Path(self._options.layout).name} has the records {', '.join(names)}"
+            hint = f"""write when = {{ {names[0]} = 'body.KIND == "H"' }} for each kind, or record = "NAME" for one"""
+            raise OptionError("record", message, hint, code="E385")
+        if len(self._sizes) > 1 and self._options.ends == "length":
+            sizes = ", ".join(f"{level.name} {level.size}" for level in self._levels.items)
+            hint = 'write ends = "rdw" or "line", or fill the shorter ones with a FILLER'
+            raise OptionError("ends", f"the records have different lengths: {sizes}", hint, code="E385")
 
     def decode(self, body: bytes, /) -> Decoded:
         """Returns `{"rows": [...]}`. Each record is an object with the names of the copybook."""
@@ -88,7 +103,7 @@ class CopybookCodec:
         return b"".join(self._write_record(row, f"body.rows[{at}]") for at, row in enumerate(rows))
 
     def _write_record(self, row: Any, place: str) -> bytes:
-        record = self._records.write(row, place)
+        record = self._levels.write(row, place)
         if self._has_lines and (self._line_ends.search(record) or record.endswith(b"\r")):
             raise EncodeError("there is a line break in a field, which would end the record", code="M225", place=place)
         if self._options.ends == "rdw":
@@ -101,7 +116,9 @@ class CopybookCodec:
 
     def keeps(self, codec: object) -> bool:
         """Whether this codec writes the format that `codec` reads, so that unchanged bytes can be sent as they are."""
-        return isinstance(codec, CopybookCodec) and (codec._options, codec._record) == (self._options, self._record)
+        if not isinstance(codec, CopybookCodec):
+            return False
+        return (codec._options, codec._levels.items) == (self._options, self._levels.items)
 
     def is_returned(self, head: bytes, /) -> bool:
         """Returns whether a file with this beginning consists of rejected lines that a user has put back."""
@@ -119,12 +136,13 @@ class CopybookCodec:
         offset = 0
         for line, (text, end) in enumerate(split_lines(chunks, self._line_ends, _MAX_RECORD_BYTES + 1), 1):
             content = text.rstrip(self._end_mark)
-            if len(content) > self._record.size and b"line " in content:  # a rejected line that was put back
+            is_longer = len(content) > min(self._sizes) and len(content) not in self._sizes
+            if is_longer and b"line " in content:  # a rejected line that was put back
                 content = CsvDialect.without_reason(content.decode("latin-1")).encode("latin-1")
             try:
                 if fault := letters.find_fault(content.decode(self.encoding, "surrogateescape"), line):
                     yield BadPart(content + end, DecodeError(fault, code="M213", line=line, offset=offset), line)
-                elif content.strip() or len(content) == self._record.size:
+                elif content.strip() or len(content) in self._sizes:
                     tree = self._read_line(content, line, offset, has_end=bool(end))
                     yield Part(tree=tree, raw=content + end, line=line, outer=outer)
             except DecodeError as error:
@@ -134,9 +152,11 @@ class CopybookCodec:
     def _read_line(self, content: bytes, line: int, offset: int, *, has_end: bool) -> dict[str, Any]:
         """The record of a line. A last line without its end is never filled up: the file can be cut off there."""
         pad = self._options.short == "pad" and has_end
-        length = self._record.size
-        if pad or len(content) >= length or self._record.has_variable_length:
-            tree, length = self._records.read(content.ljust(length * pad, " ".encode(self.encoding)), offset)
+        padded = content.ljust(self._size * pad, " ".encode(self.encoding))
+        level = self._levels.choose(padded, offset)
+        length = level.size
+        if pad or len(content) >= length or level.has_variable_length:
+            tree, length = self._levels.read(level, padded, offset)
             if len(content) <= length:
                 return tree
         hint = '. If spaces at its end can be missing, write short = "pad"' if len(content) < length and has_end else ""
@@ -145,7 +165,7 @@ class CopybookCodec:
 
     def _read_records(self, chunks: Iterable[bytes]) -> Iterator[Part | BadPart]:
         file = file_of(chunks)
-        max_length = self._record.size + 8
+        max_length = self._size + 8
         data = file.read(max(_CHUNK_BYTES, max_length))
         at = 0
         offset = 0
@@ -157,7 +177,9 @@ class CopybookCodec:
             fault = None
             begins, ends = self._frame(data, at, offset)
             try:
-                tree, length = self._records.read(data[begins : ends or begins + max_length], offset + begins)
+                content = data[begins : ends or begins + max_length]
+                level = self._levels.choose(content, offset + begins)
+                tree, length = self._levels.read(level, content, offset + begins)
                 at = begins + length
                 if ends is not None and at != ends:
                     message = f"there are {ends - at} bytes behind the record (byte {offset + at})"
@@ -181,7 +203,7 @@ class CopybookCodec:
         if len(data) - at >= max_length or self._options.ends == "rdw":
             return False
         rest = data[at:].strip(self._line_end + self._end_mark + b"\r\n\x15")
-        has_end = self._options.ends == "line" or (self._end_mark in data[at:] and len(data) - at < self._record.size)
+        has_end = self._options.ends == "line" or (self._end_mark in data[at:] and len(data) - at < self._size)
         return has_end and not rest
 
     def _frame(self, data: bytes, at: int, offset: int) -> tuple[int, int | None]:
@@ -190,8 +212,8 @@ class CopybookCodec:
         The end is None if only reading the record shows it.
         """
         if self._options.ends != "rdw":
-            end = at + self._record.size
-            return at, None if self._record.has_variable_length or end > len(data) else end
+            end = at + self._size
+            return at, None if self._has_variable_length or end > len(data) else end
         length = int.from_bytes(data[at : at + 2], "big")
         if length < 5 or at + length > len(data):
             message = (
@@ -207,7 +229,7 @@ class CopybookCodec:
             self._is_text
             and self._options.ends == "length"
             and self._line_ends.match(data, at)
-            and not self._is_rest(data, at, self._record.size + 8)
+            and not self._is_rest(data, at, self._size + 8)
         ):
             message = f'there is a line end behind the record (byte {offset + at}). Write ends = "line"'
             raise DecodeError(message, code="M387", offset=offset + at)
@@ -237,35 +259,55 @@ def _read_layout(path: Path) -> str:
     return raw.decode("utf-16" if raw.startswith((b"\xff\xfe", b"\xfe\xff")) else "utf-8-sig", "replace")
 
 
+def _select_levels(layouts: Sequence[Item], record: str, conditions: Collection[str]) -> list[Item]:
+    """Returns the levels that a file uses: `record` and those with a condition, or without `record` all.
+
+    Raises InvalidCopybook.
+    """
+    names = [level.name for level in layouts]
+    if record and record not in names:
+        message = f"the copybook has the records {', '.join(names)}"
+        raise OptionError("record", message, 'write record = "NAME" with one of them', code="E385")
+    selected = [level for level in layouts if not record or level.name == record or level.name in conditions]
+    for level in selected:
+        check_names(level)
+        if names.count(level.name) > 1:
+            raise InvalidCopybook(f"two records are named {level.name}. Rename one")
+        if level.size > _MAX_RECORD_BYTES:
+            raise InvalidCopybook(f"the record has over {_MAX_RECORD_BYTES} bytes")
+        if len(selected) > 1 and any(LEVEL_FIELD.upper() in item.names for item in level.children):
+            raise InvalidCopybook(f"the field {LEVEL_FIELD} names the kind of a row. Rename that item of {level.name}")
+    return selected
+
+
+def _check_conditions(levels: Sequence[Item], conditions: Collection[str]) -> None:
+    """Raises OptionError for a name in `when` that shares its bytes with no other item."""
+    redefining = (item for level in levels for item in all_items(level) if item.redefines)
+    choices = {name for item in redefining for name in (item.name, *item.names)}
+    if len(levels) > 1:
+        choices.update(level.name for level in levels)
+    if unknown := set(conditions) - choices:
+        known = ", ".join(sorted(choices)) or "none"
+        raise OptionError("when", f"{min(unknown)} redefines nothing", f"these items do: {known}", code="E385")
+
+
 def load_codec(options: Options, context: Context) -> CopybookCodec:
     """Reads the copybook that the options name, checks the options against it, and returns its codec. Raises
     OptionError.
     """
     path = context.resource(options.layout)
+    when = {name.upper(): context.expression(text) for name, text in options.when.items()}
     try:
-        layouts = parse_copybook(_read_layout(path))
-        selected = [item for item in layouts if item.name == (options.record.upper() or item.name)]
-        for record in selected:
-            check_names(record)
+        levels = _select_levels(parse_copybook(_read_layout(path)), options.record.upper(), when)
     except InvalidCopybook as error:
         raise OptionError("layout", f"{path.name}: {error}", code="E385") from error
-    if len(selected) != 1:
-        names = ", ".join(item.name for item in layouts)
-        raise OptionError(
-            "record", f"{path.name} has the records {names}", 'write record = "NAME" with one of them', code="E385"
-        )
-    if selected[0].size > _MAX_RECORD_BYTES:
-        raise OptionError("layout", f"{path.name}: the record has over {_MAX_RECORD_BYTES} bytes", code="E385")
     if len(" ".encode(options.encoding)) != 1:
         raise OptionError("encoding", f"{options.encoding} has no character in one byte", 'write for example "cp037"')
-    when = {name.upper(): context.expression(text) for name, text in options.when.items()}
-    redefining = {name for other in all_items(selected[0]) if other.redefines for name in (other.name, *other.names)}
-    if not set(when) <= redefining:
-        known = ", ".join(sorted(redefining)) or "none"
-        raise OptionError(
-            "when", f"{min(set(when) - redefining)} redefines nothing", f"these items do: {known}", code="E385"
-        )
+    _check_conditions(levels, when)
     numbers = NumberFormat(options.encoding, options.order, options.signs)
     format_name = _to_snake_case if options.names == "lower" else str
-    records = RecordFormat(selected[0], options.encoding, numbers, when, format_name, options.blanks == "null")
-    return CopybookCodec(options, selected[0], records)
+
+    def format_of(level: Item) -> RecordFormat:
+        return RecordFormat(level, options.encoding, numbers, when, format_name, options.blanks == "null")
+
+    return CopybookCodec(options, Levels(levels, when if len(levels) > 1 else {}, format_of, format_name))

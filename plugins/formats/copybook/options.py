@@ -20,11 +20,11 @@ class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     encoding: Encoding = Encoding("cp037")
     """The code page."""
     record: str = ""
-    """The 01 level, when there are several."""
+    """The 01 level for all records that `when` gives no other one."""
     ends: Literal["length", "line", "rdw"] = "length"
     """How records are separated: by length, by line ends, or by a record descriptor word before each."""
     when: dict[str, Expression] = {}
-    """Selects the item of a redefinition, as CEL over the record so far. The default is the first item."""
+    """Selects an 01 level or the item of a redefinition, as CEL over the record so far."""
     names: Literal["copybook", "lower"] = "copybook"
     """Field names as in the copybook, or `ORDER-ID` as `order_id`."""
     order: Literal["big", "little"] = "big"

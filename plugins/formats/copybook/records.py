@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import date
 from decimal import Decimal
@@ -51,6 +52,13 @@ class RecordFormat:
         body."""
         row: dict[str, Any] = {}
         return row, self._read_group(self._record, data, 0, row, _Position((row,), offset, "body"))
+
+    def read_valid_fields(self, data: bytes) -> dict[str, Any]:
+        """Reads data that may be a record of another layout. A field whose bytes are not valid is null."""
+        row: dict[str, Any] = {}
+        with suppress(DecodeError):  # the fields behind an invalid count have no known position
+            self._read_group(self._record, data, 0, row, _Position((row,), 0, "body", skips_faults=True))
+        return row
 
     def _read_group(self, group: Item, data: bytes, at: int, fields: dict[str, Any], place: _Position) -> int:
         for item in group.children:
@@ -127,6 +135,14 @@ class RecordFormat:
         if item.kind == "group":
             fields: dict[str, Any] = {}
             return fields, self._read_group(item, data, at, fields, place.for_group(fields))
+        try:
+            return self._read_field(item, data, at, place)
+        except DecodeError:
+            if not place.skips_faults:
+                raise
+            return None, at + item.size
+
+    def _read_field(self, item: Item, data: bytes, at: int, place: _Position) -> tuple[Any, int]:
         end = at + item.size
         raw = data[at:end]
         if len(raw) < item.size:
@@ -264,12 +280,13 @@ class _Position:
     groups: _Groups
     offset: int
     path: str
+    skips_faults: bool = False
 
     def for_field(self, name: str) -> _Position:
-        return _Position(self.groups, self.offset, f"{self.path}.{name}")
+        return _Position(self.groups, self.offset, f"{self.path}.{name}", self.skips_faults)
 
     def for_group(self, group: dict[str, Any]) -> _Position:
-        return _Position((*self.groups, group), self.offset, self.path)
+        return _Position((*self.groups, group), self.offset, self.path, self.skips_faults)
 
     def error(self, message: str, at: int, code: str) -> DecodeError:
         where = self.offset + at

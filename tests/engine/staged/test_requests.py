@@ -129,9 +129,11 @@ async def test_a_failed_request_ends_and_leaves_nothing_waiting(
 
 async def test_an_answer_that_is_no_text_is_bad_data() -> None:
     async with open_harness(config_text(ENRICH)) as bus:
-        bus.targets["catalogue"].answer(Reply(status=200, body=b"\xff\xd8", media_type="image/jpeg"))
+        bus.targets["catalogue"].answer(Reply(status=200, body=b"\xff\xd8", media_type="text/plain"))
         uid = await sent(bus, sku="A-1")
-        assert await fate(bus, uid) == ("quarantined", "a response of type image/jpeg is not a text")
+        state, reason = await fate(bus, uid)
+        assert state == "quarantined"
+        assert reason.startswith("a response of type text/plain is not UTF-8")
 
 
 @pytest.mark.slow

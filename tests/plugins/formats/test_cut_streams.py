@@ -133,7 +133,9 @@ def unpacked(packed: bytes) -> Iterator[bytes]:
 
 @pytest.mark.parametrize("name", registry().names("codec"))
 def test_each_codec_that_streams_has_a_document(name: str, tmp_path: Path) -> None:
-    if name in NEVER_STREAMED:
+    if name == "zip":
+        assert "record" in registry().get("codec", name).traits(None)
+    elif name in NEVER_STREAMED:
         codec, body = open_document(Document(name, ""), tmp_path)
         with pytest.raises(DecodeError, match="as a whole"):
             codec.parts([body], "rows")

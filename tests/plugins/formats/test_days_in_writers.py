@@ -59,7 +59,8 @@ CASES: dict[str, tuple[dict[str, Any], Any, list[str]]] = {
     ),
 }
 """For each format: its options, a tree with days, and parts of the tree that is read from the written bytes."""
-WITHOUT_WRITER = {"json_schema"}
+WITHOUT_DAYS = {"json_schema", "zip"}
+"""The first is only read, and the values of the second are whole files."""
 
 
 @pytest.fixture(scope="module")
@@ -73,7 +74,7 @@ def services(tmp_path_factory: pytest.TempPathFactory) -> BusServices:
     return BusServices(load(folder / "routes.toml", registry), registry, SystemClock())
 
 
-@pytest.mark.parametrize("name", sorted(set(load_plugins().names("codec")) - WITHOUT_WRITER))
+@pytest.mark.parametrize("name", sorted(set(load_plugins().names("codec")) - WITHOUT_DAYS))
 async def test_a_format_writes_a_day(services: BusServices, name: str) -> None:
     options, tree, parts = CASES[name]
     codec = services.codec(name, options)

@@ -209,6 +209,7 @@ TRIALS: dict[str, list[Trial]] = {
         write("multipart", True, ONE, 'form-data; name="a"'),
         write("nested", "brackets", {"r": ONE}, "r%5Ba%5D=1"),
     ],
+    "zip": [],
     "yaml": [
         *depth_trials(b"[[[1]]]"),
         size_trial(),

@@ -36,7 +36,7 @@ FORMATS = {
     "astm": ("H.M.3", "body.H.M.3", [b"H|\\^&\rM|1%b\rL|1\r" % field for field in (b"", b"|a", b"|a\\b")]),
 }
 """The path for `arrays` and for an expression, and bodies with none, one and two items."""
-OF_FIXED_FORM = {"avro", "protobuf", "json_schema", "copybook", "fixed", "xlsx", "text", "edifact", "x12"}
+OF_FIXED_FORM = {"avro", "protobuf", "json_schema", "copybook", "fixed", "xlsx", "text", "edifact", "x12", "zip"}
 """Their schema or layout decides what is a list, or their values have no names."""
 TO_JSON = '{ write = "json" }'
 SHAPED = '{ read = "xml", shape = "o@1", arrays = "shape" }'

@@ -61,7 +61,7 @@ FORMATS = {
     "hl7": Format(body=f"MSH|^~\\&|||||||ADT^A01|1|P|2.5\rZZZ|{VALUES}\r".encode(), names=(*"12345",), prefix="ZZZ."),
     "astm": Format(body=f"H|\\^&\rM|1|{VALUES}\rL|1\r".encode(), names=(*"34567",), prefix="H.M."),
 }
-WITHOUT_NAMED_VALUES = {"text", "edifact", "x12"}
+WITHOUT_NAMED_VALUES = {"text", "edifact", "x12", "zip"}
 
 
 def toml(value: Any) -> str:

@@ -31,7 +31,12 @@ COMMA_CSV = '{ write = "csv", delimiter = ";", decimal = ",", header = false, co
 MAP = '{ map = "m" }'
 
 
-TREES = {"copybook": [{"SKU": "A", "QTY": 1}], "fixed": [{"id": "A", "qty": 1}], "jsonl": [{"id": "A"}]}
+TREES = {
+    "zip": {"a.txt": "A"},
+    "copybook": [{"SKU": "A", "QTY": 1}],
+    "fixed": [{"id": "A", "qty": 1}],
+    "jsonl": [{"id": "A"}],
+}
 """For the samples without room for a text."""
 
 

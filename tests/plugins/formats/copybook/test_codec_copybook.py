@@ -176,7 +176,7 @@ def test_a_record_that_breaks_off_or_counts_wrongly_is_refused(folder: Path) -> 
         ("05 A PIC.", "not complete"),
         ("05 A PIC 9(99).", "over 38 digits"),
         ("05 A PIC Q.", "is not read"),
-        ("01 A. 05 B PIC X. 01 C. 05 D PIC X.", "has the records A, C"),
+        ("01 A. 05 B PIC X. 01 A. 05 D PIC X.", "two records are named A"),
         ("05 A PIC X(9999999).", "too long"),
     ],
 )
