@@ -427,7 +427,9 @@ class BodyFlow:
         if option and not written:
             self._report_unread((*step.place, option), f"{option} needs the fields of the body")
         if effect.needs_tree or (written and self._checks_tree(step)):
-            self._report_unread(where, f"{step.component.name} needs the fields of the body", written=written)
+            reason = f"{step.component.name} needs the fields of the body"
+            other = ", or for a file such as a PDF a map with base64.encode(raw)" if step.component.stateful else ""
+            self._report_unread(where, reason, written=written, other_cure=other)
         elif effect.map is None:  # the fields of a map are checked one by one
             for path in effect.edits:
                 if path.startswith("body"):
@@ -473,9 +475,11 @@ class BodyFlow:
                         (here, shaped.copied_list(tree, known, self._listed))
                     )
 
-    def _report_unread(self, place: Place, reason: str, offset: int | None = None, *, written: bool = False) -> None:
+    def _report_unread(
+        self, place: Place, reason: str, offset: int | None = None, *, written: bool = False, other_cure: str = ""
+    ) -> None:
         message = "the body has not been read"
-        hint = 'add { read = "json" } (or xml, csv) before it'
+        hint = 'add { read = "json" } (or xml, csv) before it' + other_cure
         if written:
             message = "a write before this step has already encoded it"
             hint = "move it before that write"
