@@ -18,13 +18,12 @@ from esb.admin.changes.approvals import ChangeState, check_approved, set_approva
 from esb.admin.changes.feature_warnings import list_feature_warnings
 from esb.admin.changes.findings import require_answers
 from esb.admin.changes.home_moves import describe_home_moves
-from esb.admin.changes.kept_access import keep_access
 from esb.admin.changes.lost_protection import describe_lost_protection
 from esb.admin.changes.memory_notes import describe_memory
 from esb.admin.changes.other_stores import import_history, import_holds
 from esb.admin.changes.removed_rows import require_empty_removed_rows
 from esb.admin.changes.rule_check import require_no_new_breach
-from esb.admin.changes.secret_addresses import RotatedSecrets, find_misdirected, record_addresses
+from esb.admin.changes.secret_addresses import RotatedSecrets, find_misdirected, merge_access, record_addresses
 from esb.admin.changes.secret_trial import require_readable_secrets
 from esb.admin.changes.source_moves import describe_source_moves
 from esb.admin.changes.target_probe import LookupProbe, probe_new_targets
@@ -316,7 +315,7 @@ async def roll_back(
     folder = bus.config.data_folder / "tables" / f"{wanted}-again"
     await asyncio.to_thread(delete_older_snapshots, folder, running)
     stored, registry = await load_config(bus, await asyncio.to_thread(restore_config, definition, folder), wanted)
-    config, kept = await asyncio.to_thread(keep_access, running, stored, registry, restore)
+    config, kept = await merge_access((running, bus.registry), (stored, registry), restore)
     config = await bus.adapt_config(config, wanted) if kept else stored
     earlier, config = config.bus, _for_rollback(running, config, wanted)
     if "bus.egress" in kept:

@@ -136,6 +136,14 @@ def _name_in_uses(config: Config, names: Collection[str]) -> set[str]:
     }
 
 
+def list_guarding_secrets(config: Config) -> set[str]:
+    """Returns the secrets that may let somebody in, or protect the bus itself."""
+    values = config.raw_values
+    callers = [spec for spec in config.auth.values() if spec.checks_callers]
+    guards = [value for path, value in leaves(values) if not {*path}.isdisjoint(_CALLER_KEYS)]
+    return list_secret_names([callers, guards, *(values.get(kind) for kind in ("bus", "user", "listener"))])
+
+
 def list_access_changes(running: Config, other: Config, registry: Registry) -> list[str]:
     """The names of the users, keys and limits of access that differ. The choice of a secret by a step is not one."""
     merge = _AccessMerge(_read_values(running, registry), _read_values(other, registry), registry, ())

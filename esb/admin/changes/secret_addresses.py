@@ -18,6 +18,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.admin.changes.kept_access import keep_access, list_guarding_secrets
 from esb.admin.changes.new_routes import read_login_uses
 from esb.admin.monitoring.traffic_meter import TrafficMeter
 from esb.config.lint.remotes import LoginUse
@@ -101,6 +102,35 @@ class RotatedSecrets:
         health = self._bus.services.healths.get(f"{section}.{name}")
         is_down = health is not None and health.state != "up"
         return is_down or (section == "target" and name in self._bus.parts[TrafficMeter].failing_since)
+
+
+async def merge_access(
+    running: tuple[Config, Registry], earlier: tuple[Config, Registry], restore: Collection[str] = ()
+) -> tuple[Config, list[str]]:
+    """Returns the result of `keep_access`, in which the location of a secret goes back together with its host."""
+    config, kept = await asyncio.to_thread(keep_access, running[0], *earlier, restore)
+    with_host = set(await _find_moved_with_host(running, earlier)).intersection(kept)
+    if not with_host:
+        return config, kept
+    return await asyncio.to_thread(keep_access, running[0], *earlier, with_host.union(restore))
+
+
+async def _find_moved_with_host(running: tuple[Config, Registry], earlier: tuple[Config, Registry]) -> list[str]:
+    """Returns the settings `secrets.NAME` whose location has changed, together with all addresses that get it."""
+    present = running[0].secrets
+    moved = [name for name, place in earlier[0].secrets.items() if present.get(name, place) != place]
+    if not moved:
+        return []
+    addresses = _group_addresses(running[0], await _read_secret_uses(*running))
+    earlier_addresses = _group_addresses(earlier[0], await _read_secret_uses(*earlier))
+    guarding = list_guarding_secrets(earlier[0])
+    found = []
+    for name in moved:
+        new = addresses.get(present[name])
+        old = earlier_addresses.get(earlier[0].secrets[name])
+        if new and old and new.isdisjoint(old) and name not in guarding:
+            found.append(f"secrets.{name}")
+    return found
 
 
 async def find_misdirected(

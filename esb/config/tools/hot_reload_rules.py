@@ -9,11 +9,13 @@ from typing import Any, Final
 from msgspec.structs import fields, replace
 
 from esb.config.file_paths import suggest_environment
+from esb.config.lint.remotes import list_secret_names
 from esb.config.model import Config
 from esb.config.specs.components import ComponentSpec, SourceSpec
 from esb.config.specs.targets import TargetSpec
 from esb.config.tools.addresses import describe_environment_move
 from esb.errors import Problem
+from esb.expressions.library.encoding_functions import SIGNING_PREFIX
 
 NO_RESTART: Final = ("start", "canary", "page_url", "drafts_allow", "typed_times", "homes", "planners")
 """Keys of `[bus]` that can change without a restart: the next start, canary trial, draft or command uses them."""
@@ -56,7 +58,7 @@ def same_target(before: Config, after: Config, name: str) -> bool:
         return False
     if before.var != after.var and _SERVER_FROM_VARIABLE.search(str(new.main_value)):
         return False
-    return _lane_settings(old) == _lane_settings(new) and _shared_inputs(before, old) == _shared_inputs(after, new)
+    return _lane_settings(old) == _lane_settings(new) and _same_inputs(before, old, after, new)
 
 
 def targets_to_open(before: Config, after: Config) -> list[TargetSpec]:
@@ -72,16 +74,55 @@ def same_source(before: Config, old: SourceSpec, after: Config, new: SourceSpec)
     """Whether a source can stay open at a reload, because neither it nor the shared settings that it uses have
     changed.
     """
-    return old == new and _shared_inputs(before, old) == _shared_inputs(after, new)
+    return old == new and _same_inputs(before, old, after, new)
+
+
+def same_login(before: Config, after: Config, name: str) -> bool:
+    """Whether an `[auth.NAME]` keeps its settings and the locations of its secrets, so that its tokens stay valid."""
+    return _login_inputs(before, name) == _login_inputs(after, name)
+
+
+def locate_secrets(config: Config, settings: object) -> dict[str, str | None]:
+    """Returns the location of each secret that these settings name."""
+    return {name: config.secrets.get(name) for name in list_secret_names(settings)}
+
+
+def _login_inputs(config: Config, name: str) -> object:
+    login = config.auth.get(name)
+    return None if login is None else (replace(login, place=()), locate_secrets(config, login))
+
+
+def _same_inputs(before: Config, old: ComponentSpec, after: Config, new: ComponentSpec) -> bool:
+    return _shared_inputs(before, old) == _shared_inputs(after, new) and not _may_miss_secret(before, after, new)
+
+
+def _may_miss_secret(before: Config, after: Config, spec: ComponentSpec) -> bool:
+    """Whether a secret has changed that a component may read although its options do not name it.
+
+    A variable may name a signing key, and a plugin that is not trusted any secret. A new secret is meant for the
+    sections that name it, if there are any.
+    """
+    if before.secrets == after.secrets:
+        return False
+    changed = {name for name, _ in after.secrets.items() - before.secrets.items()}
+    if spec.component.trusted:
+        return any(name.startswith(SIGNING_PREFIX) for name in changed) and "hmac(" in str(spec.options)
+    return not changed.isdisjoint(before.secrets) or not changed <= list_secret_names(after.raw_values)
+
+
+def _may_use_namespaces(spec: ComponentSpec) -> bool:
+    """Whether a component may write XML, read it with prefixes, or evaluate an XPath."""
+    has_format = getattr(spec, "batch", None) is not None or spec.option("codec_options") is not None
+    return not spec.component.trusted or has_format or "arranges xml" in spec.traits or "xpath" in str(spec.options)
 
 
 def _shared_inputs(config: Config, spec: ComponentSpec) -> Any:
     """The shared settings that a component can have read when it was opened. One that is not trusted can have read
     any of them."""
-    login = config.auth.get(getattr(spec, "auth", None) or "")
+    login = _login_inputs(config, getattr(spec, "auth", None) or "")
     contracts = "" if spec.component.check_files is None else config.contracts_hash
-    login = None if login is None else replace(login, place=())
-    shared = config.secrets, config.namespaces, contracts, login
+    namespaces = config.namespaces if _may_use_namespaces(spec) else {}
+    shared = locate_secrets(config, spec.options), namespaces, contracts, login
     if spec.component.trusted:
         return shared
     maps = {name: item.entries for name, item in config.maps.items()}

@@ -7,6 +7,7 @@ from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
 
 from esb.config.policies.retry import AuthPolicy
 from esb.config.sections.tables.lookups import POSTGRES_PREFIXES, LookupQuery, postgres_servers
+from esb.config.tools.hot_reload_rules import locate_secrets
 from esb.engine.logins.account import Account
 from esb.engine.routing.component_services import BusServices
 from esb.errors import EsbError, Unauthorized
@@ -20,7 +21,7 @@ class LookupLogin:
     def __init__(self, query: LookupQuery, services: BusServices, make_due: Callable[[LookupQuery], None]) -> None:
         self.component = f"lookup.{query.name}"
         self.query = query
-        self.secrets = services.secrets
+        self.secret_locations = locate_secrets(services.config, query.options)
         self._make_due = make_due
         self._has_failed = False
         self._login = services.logins.find(_find_account(query), services.secrets)
@@ -75,7 +76,7 @@ class LookupLogins:
     def keep_only(self, queries: Sequence[LookupQuery], services: BusServices) -> None:
         """Ends the logins of the lookups that a new configuration has changed or removed."""
         for key, use in list(self._uses.items()):
-            if use.query not in queries or use.secrets is not services.secrets:
+            if use.query not in queries or use.secret_locations != locate_secrets(services.config, use.query.options):
                 self._uses.pop(key).joined.close()
 
 

@@ -54,21 +54,33 @@ async def change(bus: Bus, text: str) -> None:
     await reload(bus)
 
 
-@pytest.mark.parametrize(
-    ("old", "new", "setting"),
-    [("file:first", "file:second", "secrets.key"), ("secret:key", "secret:other", "auth.erp")],
-)
-async def test_the_earlier_host_comes_back_only_with_its_secret(
-    tmp_path: Path, old: str, new: str, setting: str
-) -> None:
+async def test_the_location_of_a_secret_goes_back_with_its_host(tmp_path: Path) -> None:
     async with open_started(tmp_path) as page:
         bus = page.harness.bus
         first = bus.config.hash
-        await change(bus, MOVED.replace(old, new))
-        assert f"--restore {setting}" in await page.text(f"/ui/config/rollback/{first}")
-        with pytest.raises(ConfigError, match=f"S984 target erp .* to 127.0.0.1:1.*--restore {setting}$"):
+        await change(bus, MOVED.replace("file:first", "file:second"))
+        done = await roll_back(bus, "", ROLLBACK)
+        assert (bus.config.hash, done.kept) == (first, [])
+
+
+async def test_a_secret_that_lets_callers_in_does_not_go_back_with_a_host(tmp_path: Path) -> None:
+    callers = 'auth.callers.users.ann = "secret:key"\n'
+    async with open_started(tmp_path, ERP + callers) as page:
+        bus = page.harness.bus
+        await change(bus, MOVED.replace("file:first", "file:second") + callers)
+        with pytest.raises(ConfigError, match="S984.*--restore secrets.key$"):
             await roll_back(bus, "", ROLLBACK)
-        await roll_back(bus, "", ROLLBACK, restore=[setting])
+
+
+async def test_the_earlier_host_comes_back_only_with_its_login(tmp_path: Path) -> None:
+    async with open_started(tmp_path) as page:
+        bus = page.harness.bus
+        first = bus.config.hash
+        await change(bus, MOVED.replace("secret:key", "secret:other"))
+        assert "--restore auth.erp" in await page.text(f"/ui/config/rollback/{first}")
+        with pytest.raises(ConfigError, match="S984 target erp .* to 127.0.0.1:1.*--restore auth.erp$"):
+            await roll_back(bus, "", ROLLBACK)
+        await roll_back(bus, "", ROLLBACK, restore=["auth.erp"])
         assert bus.config.hash == first
 
 
