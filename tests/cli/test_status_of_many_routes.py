@@ -52,6 +52,11 @@ def test_the_status_fits_the_screen_and_ends_with_the_problems(company: CommandB
     assert piped.stdout.splitlines()[1] == problem and "\nt59\t0\t0\t0\t0\t" in piped.stdout
     assert "quarantined=1" in piped.stdout
     assert ("environment" in piped.stdout, "environment prod" in piped.stderr) == (False, True)
+    for n in range(30, 60):
+        company.post(f"r{n}", "{")
+    lines = show_status(company)
+    assert len(lines) < 24 and any(line.startswith("! route.") for line in lines)
+    assert lines[-2].endswith(" problems; esb status --all lists every route and target")
 
 
 def test_an_apply_with_another_environment_is_told_the_running_one(company: CommandBus) -> None:

@@ -108,7 +108,9 @@ def _print_status(response: BusStatus, is_unfolded: bool) -> None:
         print_lines([*_format_figures(response), *remarks, head, *problems])
     else:
         details = [*remarks, *_format_figures(_without_idle_parts(response))]
-        print_lines(_cut_to_screen(head, details, [*problems, *_format_totals(response, len(problems))]))
+        totals = _format_totals(response, len(problems))
+        end = _cut_to_screen([head, "..."], problems, totals)
+        print_lines([head, *_cut_to_screen([head], details, end)])
     print_next({"next": next_command(response)})
 
 
@@ -117,15 +119,12 @@ def _fits_screen(lines: Sequence[str]) -> bool:
     return sum(1 + max(len(line) - 1, 0) // width for line in lines) <= height - CLOSING_ROWS
 
 
-def _cut_to_screen(head: str, details: Sequence[str], end: Sequence[str]) -> list[str]:
-    """Returns the lines of the status that fit on the screen.
-
-    Only `details` are cut, and `head` and `end` always stay.
-    """
-    for count in range(len(details)):
-        if not _fits_screen([head, *details[: count + 1], "...", *end]):
-            return [head, *details[:count], "...", *end]
-    return [head, *details, *end]
+def _cut_to_screen(above: Sequence[str], lines: Sequence[str], end: Sequence[str]) -> list[str]:
+    """Returns as many `lines` as fit on the screen below the lines `above`, and then the `end`, which always stays."""
+    for count in range(len(lines)):
+        if not _fits_screen([*above, *lines[: count + 1], "...", *end]):
+            return [*lines[:count], "...", *end]
+    return [*lines, *end]
 
 
 def _list_canary(response: BusStatus) -> list[str]:

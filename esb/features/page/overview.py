@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from esb.admin.held.dead_letter_commands import HeldList
 from esb.admin.monitoring.bus_status import BusStatus
+from esb.admin.monitoring.incidents import SEVERITIES
 from esb.admin.monitoring.traffic import Traffic
 from esb.admin.request_parsing import KINDS
 from esb.admin.serializers import GroupJson, NamedTime
@@ -23,6 +24,8 @@ from esb.features.page.page_request import PageRequest
 from esb.features.page.problems import PageProblem, list_problems
 
 ROWS_OF_PAGE: Final = 50
+FOLDED_ROWS: Final = 5
+"""The most rows that the first page shows of a list that has several pages."""
 
 
 async def list_routes(page_request: PageRequest) -> web.Response:
@@ -102,12 +105,23 @@ async def show_overview(page_request: PageRequest) -> web.Response:
     text = query.get("filter", "")
     routes = filter_rows(overview.routes, text)
     targets = filter_rows(overview.targets, text)
+    lags = overview.status.get("lags", [])
+    if len(lags) > ROWS_OF_PAGE:
+        lags = [item for item in lags if item["lag"] or item["error"]][:FOLDED_ROWS]
     return page_request.render(
         "overview.html",
         overview=overview,
         text=text,
         routes=routes,
         targets=targets,
-        route_page=parse_paging(query.get("routes", ""), len(routes), ROWS_OF_PAGE),
-        target_page=parse_paging(query.get("targets", ""), len(targets), ROWS_OF_PAGE),
+        shown_routes=_fold(routes),
+        shown_targets=_fold(targets),
+        lags=lags,
     )
+
+
+def _fold(rows: Sequence[FigureRow]) -> Sequence[FigureRow]:
+    """Returns all rows of a short list, and of a long one the first that need attention."""
+    if len(rows) <= ROWS_OF_PAGE:
+        return rows
+    return [row for row in rows if row.state.tone in SEVERITIES][:FOLDED_ROWS]

@@ -232,13 +232,15 @@ async def test_many_routes_are_on_several_pages_with_the_worst_on_the_first(tmp_
     more = "".join(f'[route.r{n}]\nfrom = {{ memory = "r{n}" }}\nto = ["archive"]\n' for n in range(50))
     async with open_bus(tmp_path, CONFIG + more) as bus:
 
-        async def read_names(query: str) -> list[str]:
-            return list((await read_document(bus, f"/?{query}")).xpath("//*[@id='routes']//tbody/tr/th/a/text()"))
+        async def read_names(address: str) -> list[str]:
+            return list((await read_document(bus, address)).xpath("//*[@id='routes']//tbody/tr/th/a/text()"))
 
         await bus.client.post("/pause", json={"scope": "route", "name": "r49", "reason": "upkeep"})
-        first, second = await read_names("routes=x"), await read_names("routes=999")
+        first, second = await read_names("/ui/routes?routes=x"), await read_names("/ui/routes?routes=999")
         assert (first[0], len(first), len({*first, *second})) == ("r49", 50, 53)
-        assert await read_names("filter=SERVICE+erp") == ["returns"]
+        assert await read_names("/") == ["r49"]
+        assert "52 of 53 routes need no attention" in await bus.text("/")
+        assert await read_names("/?filter=SERVICE+erp") == ["returns"]
         assert "No route matches" in await bus.text("/?filter=nothing")
 
 
