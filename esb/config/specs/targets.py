@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal
+import re
+from typing import Annotated, Final, Literal
 
 from msgspec import Meta, Struct, field
 
@@ -12,6 +13,9 @@ from esb.config.specs.components import ComponentSpec, StepSpec
 from esb.errors import OptionError
 from esb.plugin.component import OverwrittenKey
 from esb.plugin.option_types import Duration, Expression, Rate, RequestMap, RequestTemplate, Size, Template
+
+_HOST_FROM_MESSAGE: Final = re.compile(r"([A-Z]+ +)?(\w*://[^/?]*)?\{")
+_VARIABLE: Final = re.compile(r"\{\s*var\.[\w.]+\s*\}")
 
 
 class TargetBacklog(Struct, frozen=True, forbid_unknown_fields=True):
@@ -101,6 +105,12 @@ class TargetSpec(ComponentSpec, frozen=True, kw_only=True):
     only_reads: bool = False
     safe_to_repeat: bool | None = None
     parks: ParkedWrites = ""  # after an unknown outcome, whatever the retry policy says
+
+    @property
+    def has_many_hosts(self) -> bool:
+        """Whether its messages choose one of its `hosts`, so that it may serve many partners."""
+        address = _VARIABLE.sub("variable", str(self.main_value))
+        return bool(getattr(self.options, "hosts", ())) and _HOST_FROM_MESSAGE.match(address) is not None
 
     @property
     def keeps_order(self) -> bool:

@@ -16,6 +16,7 @@ Read in the order in which a delivery passes:
 6. `outcomes` makes the outcome of a success, and `failures` that of an error, as `failure_policy` decides.
 7. `outcome_commits` writes the outcome to the store.
 
-`flow_control`, `connection_switch`, `target_limits` and `outage` decide when an attempt may start. `target_group`
-chooses among several targets. `sent_record` and `hidden_values` keep secrets out of the records of attempts.
+`flow_control`, `connection_switch`, `target_limits` and `outage` decide when an attempt may start, and
+`server_health` does so for each host that messages choose. `target_group` chooses among several targets. `sent_record`
+and `hidden_values` keep secrets out of the records of attempts.
 """

@@ -16,12 +16,13 @@ from msgspec.structs import replace
 
 from esb.engine.delivery.connection import TargetConnection
 from esb.engine.delivery.failure_policy import LaneSettings
+from esb.engine.delivery.flow_control import FlowControl
 from esb.engine.delivery.grouping import Batch, Grouping
-from esb.engine.delivery.hold_back import HoldBack
 from esb.engine.delivery.lane_context import LaneContext
 from esb.engine.delivery.lane_load import LaneLoad
 from esb.engine.delivery.outcomes import OutcomeWriter
 from esb.engine.delivery.sender import Result
+from esb.engine.delivery.server_health import ServerHealth, probe_time
 from esb.engine.delivery.unexpected_responses import accept_parked_response
 from esb.engine.routing.probe_mark import is_marked
 from esb.engine.routing.reply_correlation import reply_spec_for
@@ -36,6 +37,8 @@ from esb.plugin.unsent_attempts import POOLED_ATTEMPT, PooledAttempt
 ENDED_DURING_ATTEMPT = "outcome unknown: the process ended during the delivery"
 DEFERRED = "the target is unreachable (circuit open). The delivery is sent when a probe succeeds"
 HELD_BACK = "its server has asked for a pause"
+HALTED = "its server is held back after repeated failures, until a probe succeeds"
+CROWDED = "its server is busy with other deliveries"
 
 
 class AdmittedBatch(Struct, frozen=True):
@@ -64,11 +67,12 @@ class Admission:
         outcomes: OutcomeWriter,
         context: LaneContext,
         load: LaneLoad,
-        hold_back: HoldBack,
+        flow: FlowControl,
         connection: TargetConnection,
     ) -> None:
         self._connection = connection
-        self._hold_back = hold_back
+        self._hold_back = flow.hold_back
+        self._servers = flow.servers
         self._settings = settings
         self._grouping = grouping
         self._outcomes = outcomes
@@ -182,13 +186,39 @@ class Admission:
         """
         rows = []
         for row in batch.rows:
-            period = self._hold_back.current_for(row)
-            if period is None or _has_history(row) or self._has_caller(row):
+            wait = None if _has_history(row) else self._find_hold_back(row)
+            if wait is None:
                 rows.append(row)
-                continue
-            due = min(period.until, row.expires or math.inf)
-            self._commits.settle(Settlement(delivery=row, state="due", due=due, counts=False, reason=HELD_BACK))
+            else:
+                self._put_off(row, *wait)
         return batch if len(rows) == len(batch.rows) else self._grouping.regroup(rows)
+
+    def _find_hold_back(self, delivery: StoredDelivery) -> tuple[float, str] | None:
+        """Returns until when a delivery waits for a server that is held back, and the reason. None: it is tried."""
+        period = self._hold_back.current_for(delivery)
+        if period is None:
+            return None
+        if self._servers is not None and self._servers.is_halted(delivery):
+            return probe_time(period, delivery.attempts), HALTED
+        return None if self._has_caller(delivery) else (period.until, HELD_BACK)
+
+    async def wait_for_server(self, servers: ServerHealth, batch: Batch) -> bool:
+        """Waits a moment for room at the server of a batch. Returns False if the batch was put off or has ended."""
+        if any(map(_has_history, batch.rows)):
+            return True
+        wait = self._find_hold_back(batch.rows[0])
+        if wait is None:
+            until = await servers.wait_for_turn(batch.rows[0], self._load.workers)
+            if until is None:
+                return True
+            wait = (until, CROWDED)
+        for row in self._without_ended(batch, self._context.clock.now()).rows:
+            self._put_off(row, *wait)
+        return False
+
+    def _put_off(self, delivery: StoredDelivery, until: float, reason: str) -> None:
+        due = until if self._settings.expiry_suspended else min(until, delivery.expires or math.inf)
+        self._commits.settle(Settlement(delivery=delivery, state="due", due=due, counts=False, reason=reason))
 
     def _has_caller(self, delivery: StoredDelivery) -> bool:
         """Whether a sender waits for the outcome of a delivery."""

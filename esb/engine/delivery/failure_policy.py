@@ -140,8 +140,7 @@ class TargetFailurePolicy:
         policy = self._settings.policy_of(delivery)
         is_among_good = failure.kind == "permanent" and AMONG_GOOD_KEY in delivery.values and not delivery.since
         if counts and (is_probing or not is_among_good):
-            is_group = bool(self._settings.spec.members)  # only its failing member is probed
-            self._flow.record_failure(failure, policy, forbids_repeat=self.forbids_repeat(delivery) and not is_group)
+            self._count_failure(delivery, failure, policy)
         if failure.kind == "unknown":
             if self._repeats_all or REPEATABLE_KEY in delivery.values:
                 failure = replace(failure, kind="transient")
@@ -155,6 +154,18 @@ class TargetFailurePolicy:
             case Dead() if next_probe is not None and is_probing:
                 return RetryAt(next_probe)
         return disposition
+
+    def _count_failure(self, delivery: StoredDelivery, failure: Failure, policy: RetryPolicy) -> None:
+        """Counts a failure against the target, or against the server that its message has chosen."""
+        flow = self._flow
+        is_group = bool(self._settings.spec.members)  # only its failing member is probed
+        forbids_repeat = self.forbids_repeat(delivery) and not is_group
+        if flow.servers is None:
+            flow.record_failure(failure, policy, forbids_repeat=forbids_repeat)
+            return
+        flow.servers.record_failure(delivery, failure, policy, forbids_repeat=forbids_repeat)
+        if failure.kind in ("transient", "unknown"):
+            flow.report_failure(failure)
 
     def complete(self, delivery: StoredDelivery, attempt: AttemptRecord) -> AttemptRecord:
         return attempt

@@ -43,6 +43,7 @@ from esb.engine.delivery.outage import OutageMonitor
 from esb.engine.delivery.outcome_commits import OutcomeCommits
 from esb.engine.delivery.sender import Unmounted
 from esb.engine.delivery.sent_record import SentRecorder
+from esb.engine.delivery.server_health import probe_time
 from esb.engine.delivery.unexpected_responses import UnexpectedResponse
 from esb.engine.metrics import NullCounters
 from esb.engine.routing.log_extras import about_delivery
@@ -396,7 +397,7 @@ class FailureWriter:
             case Park(reason=reason):
                 outcome = self._final_outcome(delivery, "parked", reason, failure, attempt=attempt, reply=None)
             case PauseTarget(at=at, probe=probe):
-                if batch.counts:
+                if batch.counts and self._flow.servers is None:
                     is_shared = (
                         failure.is_about_login
                         and self._context.login_owner(delivery.route, delivery.target) != "caller"
@@ -406,6 +407,8 @@ class FailureWriter:
                     )
                 if self._flow.pause is not None:  # the pause paces the attempts, and may end at any time
                     at = min(at, attempt.at + float(self._settings.policy_of(delivery).transient.first))
+                elif period := self._flow.hold_back.current_for(delivery):
+                    at = probe_time(period, attempt.n)
                 outcome = Settlement(delivery=delivery, state="due", due=at, attempt=attempt, reason=failure.code)
         return outcome, reply
 

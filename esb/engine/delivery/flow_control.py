@@ -17,6 +17,7 @@ from esb.config.policies.retry import Failure, RetryPolicy
 from esb.config.specs.targets import TargetSpec
 from esb.engine.delivery.connection_switch import ConnectionSwitch
 from esb.engine.delivery.hold_back import HoldBack
+from esb.engine.delivery.server_health import UNKNOWN_BEFORE_PROBES, ServerHealth
 from esb.engine.delivery.time_spans import Spans, intersection, total_seconds, union
 from esb.engine.logins.login import REFUSED_LOGINS_LIMIT, Login
 from esb.engine.peers import PauseStore
@@ -29,9 +30,6 @@ MAX_SUSPECTS = 100
 
 FAILURES_BEFORE_WARNING = 3
 """After this many failures in a row, status and log say that the target fails."""
-
-UNKNOWN_BEFORE_PROBES = 3
-"""After this many unknown outcomes in a row, a target that must get no duplicate is only probed."""
 
 BY_TIME = "time"
 """The actor of a pause that ends at its time. Each node ends it by itself."""
@@ -80,6 +78,8 @@ class FlowControl:
     ) -> None:
         self.login = login
         self.hold_back = hold_back
+        self.servers: ServerHealth | None = None
+        """Set if the host comes from the message. Then failures hold back their server, and pause no other."""
         self.component = f"target.{spec.name}"
         self.pause: Pause | None = None
         """The target's own pause. `switch` has the pause of its connection."""
@@ -440,6 +440,15 @@ class FlowControl:
 
     def _record_temporary_failure(self, failure: Failure, policy: RetryPolicy) -> None:
         """Counts a failure for the circuit breaker of `open_after`, which pauses the target with probes."""
+        self.report_failure(failure)
+        opens_circuit = self._circuit.record_failure(self._clock.now())
+        if opens_circuit:
+            reason = f"circuit open after {self._breaker_rule}: {failure.summary[:200]}"
+            probe = self.probe_interval("circuit-open", policy)
+            self._pause_and_store(reason=reason, summary=str(self._breaker_rule), probe=probe, cause="circuit-open")
+
+    def report_failure(self, failure: Failure) -> None:
+        """Counts a temporary failure for the status and the log."""
         self._failed_in_a_row += 1
         self.failure_code = failure.code
         self._last_failure = f"{failure.code} {failure.summary[:200]}"
@@ -451,11 +460,6 @@ class FlowControl:
                 self._last_failure,
                 extra={"event": "target.failing", "code": failure.code},
             )
-        opens_circuit = self._circuit.record_failure(self._clock.now())
-        if opens_circuit:
-            reason = f"circuit open after {self._breaker_rule}: {failure.summary[:200]}"
-            probe = self.probe_interval("circuit-open", policy)
-            self._pause_and_store(reason=reason, summary=str(self._breaker_rule), probe=probe, cause="circuit-open")
 
     def _pause_and_store(
         self, reason: str, summary: str, probe: float | None, cause: Cause = "", wait_s: float | None = None

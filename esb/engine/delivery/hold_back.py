@@ -7,7 +7,7 @@ age of a delivery. A target whose server comes from the message is held back for
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Final
 
 from msgspec import Struct
@@ -36,17 +36,17 @@ class Period(Struct, frozen=True):
 class HoldBack:
     """Remembers until when the servers of one target get no deliveries.
 
-    `server_of` returns the server that a delivery has chosen, or ALL_SERVERS. `share` gets the server, the seconds and
-    the code of each new period, for the other workers and nodes.
+    `server_of` returns the server that the values of a delivery have chosen, or ALL_SERVERS. `share` gets the server,
+    the seconds and the code of each new period, for the other workers and nodes.
     """
 
     def __init__(
-        self, clock: Clock, server_of: Callable[[StoredDelivery], str], share: Callable[[str, float, str], None]
+        self, clock: Clock, server_of: Callable[[Mapping[str, str]], str], share: Callable[[str, float, str], None]
     ) -> None:
         self.periods: dict[str, Period] = {}
         """The last period of each server. One that is over stays until the next success."""
         self._clock = clock
-        self._server_of = server_of
+        self.server_of = server_of
         self._share = share
         self._refused_retries: set[str] = set()
         self._released = asyncio.Event()
@@ -58,7 +58,7 @@ class HoldBack:
 
     def current_for(self, delivery: StoredDelivery) -> Period | None:
         """Returns the period that holds back the server which this delivery has chosen."""
-        return self.current(self._server_of(delivery))
+        return self.current(self.server_of(delivery.values))
 
     @property
     def is_active(self) -> bool:
@@ -73,7 +73,7 @@ class HoldBack:
     def record_failure(self, delivery: StoredDelivery, id: str, failure: Failure, policy: RetryPolicy) -> None:
         """Holds the target back if the failure of the delivery or batch `id` concerns the other deliveries too."""
         if failure.outage_s is not None:
-            self._begin(ALL_SERVERS, failure.outage_s, failure.code, number=1)
+            self.begin(ALL_SERVERS, failure.outage_s, failure.code)
             return
         if failure.kind != "throttled" or not failure.is_about_caller:
             return
@@ -81,10 +81,10 @@ class HoldBack:
             self._refused_retries.add(id)
             if len(self._refused_retries) < REFUSED_RETRIES_LIMIT:
                 return
-        server = self._server_of(delivery)
+        server = self.server_of(delivery.values)
         number = self._number_of_period(server)
         seconds = throttled_wait(policy, failure, DeliveryHistory(id=id, attempts=number, age=0.0))
-        self._begin(server, seconds, failure.code, number=number)
+        self.begin(server, seconds, failure.code, number=number)
 
     def _number_of_period(self, server: str) -> int:
         """Returns the number of the period that a refusal belongs to. Requests that were under way begin no new one."""
@@ -93,7 +93,8 @@ class HoldBack:
             return 1
         return last.number if self.current(server) is not None else last.number + 1
 
-    def _begin(self, server: str, seconds: float, code: str, *, number: int) -> None:
+    def begin(self, server: str, seconds: float, code: str, *, number: int = 1) -> None:
+        """Holds a server back, here and at the other workers and nodes."""
         is_new = not self._covers(server, seconds - 1.0)  # the requests that were under way get about the same time
         self.extend(server, seconds, code, number=number)
         if is_new:

@@ -5,7 +5,7 @@ A web server sends the same page for both. So the lookup asks again for the last
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from http import HTTPStatus
 from typing import Final
 
@@ -29,7 +29,7 @@ Send = Callable[[StoredDelivery], Awaitable[Receipt | None]]
 class KnownKeys:
     """Remembers the last lookup of a target that has found something, for each of its servers."""
 
-    def __init__(self, spec: TargetSpec, store: Store, find_server: Callable[[StoredDelivery], str]) -> None:
+    def __init__(self, spec: TargetSpec, store: Store, find_server: Callable[[Mapping[str, str]], str]) -> None:
         self._spec = spec
         self._store = store
         self._find_server = find_server
@@ -56,7 +56,7 @@ class KnownKeys:
         exchange = lookup.exchange
         if exchange is None or not exchange.doubtful_miss:
             return
-        known = await self._find_known(self._find_server(lookup))
+        known = await self._find_known(self._find_server(lookup.values))
         is_found = known is not None and self._may_repeat(known) and await _is_found_again(known, send)
         if is_found:
             exchange.doubtful_miss = ""
@@ -69,7 +69,7 @@ class KnownKeys:
         return "writes" not in spec.traits and bool(spec.safe_to_repeat or REPEATABLE_KEY in lookup.values)
 
     def _remember(self, lookup: StoredDelivery) -> None:
-        self._last_found[self._find_server(lookup)] = lookup
+        self._last_found[self._find_server(lookup.values)] = lookup
         if len(self._last_found) > MAX_SERVERS:
             del self._last_found[next(iter(self._last_found))]
 
@@ -79,7 +79,7 @@ class KnownKeys:
             stored = await self._store.query(read_found_lookups, self._spec.name)
             self._has_read_store = True
             for lookup in stored:
-                self._last_found.setdefault(self._find_server(lookup), lookup)
+                self._last_found.setdefault(self._find_server(lookup.values), lookup)
         return self._last_found.get(server)
 
 

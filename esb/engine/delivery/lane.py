@@ -29,6 +29,7 @@ from esb.engine.delivery.lane_context import DeliveryQueue, LaneContext
 from esb.engine.delivery.lane_load import LaneLoad
 from esb.engine.delivery.outcomes import OutcomeWriter
 from esb.engine.delivery.sender import SendWrapper
+from esb.engine.delivery.server_health import ServerHealth
 from esb.engine.delivery.target_limits import UnlimitedSlots
 from esb.engine.delivery.token_bucket import TokenBucket
 from esb.engine.store.records import StoredDelivery
@@ -107,7 +108,7 @@ class Lane:
         self._suspended_retries = TokenBucket(SUSPENDED_RETRIES_PER_S, None, context.clock)
         self._crash_suspect_lock = asyncio.Lock()
         self.load = LaneLoad(grouping.queue)
-        self._admission = Admission(settings, grouping, outcomes, context, self.load, flow.hold_back, connection)
+        self._admission = Admission(settings, grouping, outcomes, context, self.load, flow, connection)
         self._draining = False
         """True after `close`: running attempts end, and no new one starts."""
         self._idle = asyncio.Event()
@@ -264,6 +265,8 @@ class Lane:
                 await self._ask_first(self.question, to_ask, task)
             elif batch.rows[0].crashes >= MAX_CRASHES - 1:
                 await self._try_alone(batch, task)
+            elif flow.servers is not None:
+                await self._try_in_turn(flow.servers, batch, task)
             elif (
                 self._is_unlimited
                 and flow.pause is None
@@ -355,6 +358,20 @@ class Lane:
                 self._crash_suspect_lock.release()
             else:  # it is under way until its outcome is on disk
                 last_write.add_done_callback(lambda _: self._crash_suspect_lock.release())
+
+    async def _try_in_turn(self, servers: ServerHealth, batch: Batch, task: asyncio.Task[Any]) -> None:
+        """Tries a batch unless its server has its share of the workers already."""
+        first = batch.rows[0]
+        with servers.occupying(first):
+            try:
+                has_turn = await self._admission.wait_for_server(servers, batch)
+            except asyncio.CancelledError:
+                self._release(batch)
+                raise
+            if has_turn:
+                started = self._context.clock.now()
+                await self._try_within_limits(batch, task)
+                servers.record_attempt(first, self._context.clock.now() - started)
 
     async def _try_within_limits(self, batch: Batch, task: asyncio.Task[Any]) -> None:
         """Waits for a slot, the rate limit and a permit of the login, then makes one attempt.

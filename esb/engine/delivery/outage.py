@@ -21,6 +21,7 @@ from esb.config.policies.retry import Failure
 from esb.engine.delivery.failure_policy import LaneSettings
 from esb.engine.delivery.flow_control import FAILURES_BEFORE_WARNING
 from esb.engine.delivery.lane_context import DeliveryQueue, LaneContext
+from esb.engine.delivery.server_health import ServerHealth
 from esb.engine.delivery.servers import has_one_server
 from esb.engine.store.outbox import early_retries
 from esb.engine.store.records import StoredDelivery
@@ -68,7 +69,16 @@ class OutageMonitor:
     them.
     """
 
-    def __init__(self, settings: LaneSettings, queue: DeliveryQueue, context: LaneContext, *, may_defer: bool) -> None:
+    def __init__(
+        self,
+        settings: LaneSettings,
+        queue: DeliveryQueue,
+        context: LaneContext,
+        *,
+        may_defer: bool,
+        servers: ServerHealth | None,
+    ) -> None:
+        self._servers = servers
         self.is_open = False
         """Whether the circuit is open: the target is down, and retries are put off."""
         self.answers = 0
@@ -213,6 +223,8 @@ class OutageMonitor:
         is_backlog = delivery.attempts > 0 and delivery.accepted_at <= self.answered_at
         if not (self.is_open or (is_paced and is_backlog)) or not self._applies_to(delivery, failure):
             return None
+        if self._servers is not None and self._servers.count_failures(delivery) < FAILURES_BEFORE_WARNING:
+            return None  # the outage is that of another server
         policy = self._settings.policy_of(delivery)
         until = now + min(float(policy.transient.cap), MAX_DEFERRAL_S) if self.is_open else now
         max_age = (policy.throttled if failure.kind == "throttled" else policy.transient).max_age

@@ -10,7 +10,6 @@ from typing import Any, Final
 from esb.config.specs.targets import TargetSpec
 from esb.engine.delivery.hold_back import ALL_SERVERS
 from esb.engine.routing.compiled_route import fill_template
-from esb.engine.store.records import StoredDelivery
 from esb.errors import MessageError
 from esb.expressions import TemplateProgram
 from esb.expressions.program import root_of
@@ -55,19 +54,19 @@ def with_present_server(
 
 def server_finder(
     spec: TargetSpec, templates: Mapping[str, tuple[TemplateProgram, str | None]]
-) -> Callable[[StoredDelivery], str]:
-    """Returns the function that gives the server in the address of a delivery, or ALL_SERVERS if it has no choice.
+) -> Callable[[Mapping[str, str]], str]:
+    """Returns the function that gives the server for the values of a delivery, or ALL_SERVERS if it has no choice.
 
     `templates` is the result of `compile_templates`.
     """
     template = templates.get(spec.component.main or "")
     if template is None or not _has_server_from_message(spec):
-        return lambda delivery: ALL_SERVERS
+        return lambda values: ALL_SERVERS
     program, quote = template
 
-    def find_server(delivery: StoredDelivery) -> str:
+    def find_server(values: Mapping[str, str]) -> str:
         try:
-            address = fill_template(program, quote, delivery.values)
+            address = fill_template(program, quote, values)
         except KeyError:  # its attempt parks it
             return ALL_SERVERS
         return str(_SERVER.findall(address)[0]).lower()

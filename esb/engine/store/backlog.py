@@ -5,11 +5,12 @@ Each commit updates the counts, so no query scans for them.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Protocol
 
 from msgspec import Struct
 
+from esb.engine.store.records import NewMessage
 from esb.errors import Busy
 
 RETRY_AFTER_S = 10.0
@@ -36,6 +37,9 @@ class BacklogLimits(Struct, frozen=True):
 class Backlog:
     """Counts in memory the deliveries and bytes that wait, by target and in all, and compares them with their limits. A
     target may hold a quarter of the whole, or its own limit.
+
+    A message that cannot be refused without holding up those for other targets may exceed the limit of its target,
+    until the outbox is half full. The other half is left for the routes that do not lead to a full target.
     """
 
     def __init__(self, limits: Limits) -> None:
@@ -43,6 +47,10 @@ class Backlog:
         self.size: dict[str, int] = {}
         self.all_rows = 0
         self.all_size = 0
+        self.full: set[str] = set()
+        """The targets that have reached their limits."""
+        self.keeps_up: dict[str, Callable[[Mapping[str, str]], bool]] = {}
+        """For each target with many servers: whether the server for these values of a delivery has no backlog."""
         self._peaks: dict[str, int] = {}
         self._total_limits = BacklogLimits(limits.rows, limits.size)
         self._default_limits = BacklogLimits(max(limits.rows // 4, 1), max(limits.size // 4, 1))
@@ -53,6 +61,7 @@ class Backlog:
         self._target_limits[target] = BacklogLimits(
             rows or self._default_limits.rows, size or self._default_limits.size
         )
+        self._compare_with_limit(target)
 
     def copy_limits(self) -> Backlog:
         """An empty backlog with the same limits."""
@@ -68,6 +77,7 @@ class Backlog:
         self.size = {}
         self.all_rows = 0
         self.all_size = 0
+        self.full = set()
         for target, (rows, size) in waiting.items():
             self.add(target, rows, size)
 
@@ -80,21 +90,51 @@ class Backlog:
         self.size[target] = self.size.get(target, 0) + size
         self.all_rows += rows
         self.all_size += size
+        self._compare_with_limit(target)
 
-    def is_full(self, target: str) -> bool:
-        """Whether this target's backlog has reached its limit."""
+    def _compare_with_limit(self, target: str) -> None:
         room = self._target_limits.get(target, self._default_limits)
-        return self.rows.get(target, 0) >= room.rows or self.size.get(target, 0) >= room.size
+        if self.rows.get(target, 0) >= room.rows or self.size.get(target, 0) >= room.size:
+            self.full.add(target)
+        else:
+            self.full.discard(target)
 
-    def admission_error(self, targets: Collection[str]) -> Busy | None:
-        """Returns a Busy error if the whole outbox or the backlog of one of these targets is full, else None."""
+    def admission_error(self, targets: Collection[str], optional: Collection[str] = ()) -> Busy | None:
+        """Returns a Busy error if the whole outbox or the backlog of one of these targets is full, else None.
+
+        The `optional` targets get only some of the messages, and may exceed their limits for the sake of the others.
+        """
         if self.all_rows >= self._total_limits.rows or self.all_size >= self._total_limits.size:
             return Busy(f"the outbox is full: {self.all_rows} deliveries wait", retry_after=RETRY_AFTER_S)
-        for target in targets:
-            if self.is_full(target):
-                text = f"the backlog of target {target} is full: {self.rows.get(target, 0)} deliveries wait"
-                return Busy(text, retry_after=RETRY_AFTER_S)
-        return None
+        if not self.full:
+            return None
+        full = self.full.intersection(targets)
+        has_others = len(full) < len(targets) or not full.isdisjoint(self.keeps_up)
+        if has_others and self._has_spare_room:
+            full.difference_update(optional)
+        return self._refusal(full)
+
+    def plan_error(self, message: NewMessage) -> Busy | None:
+        """Returns a Busy error if a planned message, or one that it hands on, has a delivery for a full backlog."""
+        full = set()
+        for delivery in message.deliveries:
+            keeps_up = self.keeps_up.get(delivery.target)
+            may_exceed = keeps_up is not None and self._has_spare_room and keeps_up(delivery.values)
+            if delivery.target in self.full and delivery.state != "dropped" and not may_exceed:
+                full.add(delivery.target)
+        errors = (self.plan_error(made) for made in message.made_messages if made.made != "tap")
+        return self._refusal(full) or next(filter(None, errors), None)
+
+    @property
+    def _has_spare_room(self) -> bool:
+        return self.all_rows < self._total_limits.rows // 2 and self.all_size < self._total_limits.size // 2
+
+    def _refusal(self, full: Iterable[str]) -> Busy | None:
+        target = min(full, default=None)
+        if target is None:
+            return None
+        text = f"the backlog of target {target} is full: {self.rows.get(target, 0)} deliveries wait"
+        return Busy(text, retry_after=RETRY_AFTER_S)
 
     def has_waiting(self, target: str) -> bool:
         """Whether any delivery waits for this target, parked ones included."""

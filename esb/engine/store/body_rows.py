@@ -79,7 +79,7 @@ class BodyRows:
         """Marks the delivery of a tapped copy as dropped if its target's backlog is full, because a copy must not hold
         up the message.
         """
-        if not self._backlog.is_full(delivery.target):
+        if delivery.target not in self._backlog.full:
             return delivery
         return replace(delivery, state="dropped", reason=f"the backlog of target {delivery.target} is full")
 

@@ -255,7 +255,7 @@ class Store:
         """Runs a query on the admin connection, so that no lane waits for it. Raises Busy when it takes too long."""
         return await self.readers.query(lambda db: call(db, *arguments, **options), seconds=QUERY_TIMEOUT_S)
 
-    def admit(self, targets: Collection[str]) -> None:
+    def admit(self, targets: Collection[str], optional: Collection[str] = ()) -> None:
         """Checks that a new message for these targets can be stored, before anything is done for it. This is the
         backpressure on sources.
 
@@ -264,7 +264,7 @@ class Store:
         """
         if self.is_draining:
             raise Closing("the bus is stopping or was drained: it accepts no messages until it is restarted")
-        error = self.admission_error(targets)
+        error = self.admission_error(targets, optional)
         if error is not None:
             raise error
 
@@ -343,6 +343,6 @@ class Store:
             return self.unsaved.settle_all(settlements)
         return self.writer.enqueue_settlements(settlements)
 
-    def admission_error(self, targets: Collection[str]) -> EsbError | None:
+    def admission_error(self, targets: Collection[str], optional: Collection[str] = ()) -> EsbError | None:
         """The reason why a message for these targets cannot be accepted now; None when it can."""
-        return self.backlog.admission_error(targets) or self.refusal
+        return self.backlog.admission_error(targets, optional) or self.refusal

@@ -24,7 +24,7 @@ to = ["erp"]
 async def test_no_message_of_a_batch_overtakes_one_for_which_there_was_no_room(monkeypatch: pytest.MonkeyPatch) -> None:
     answers = iter([None, Busy("the backlog is full")])
 
-    def admit(store: Store, targets: object) -> None:
+    def admit(store: Store, targets: object, optional: object) -> None:
         if (error := next(answers, None)) is not None:
             raise error
 
