@@ -39,6 +39,7 @@ def test_a_row_makes_a_connection_a_target_a_route_and_a_secret(tmp_path):
 
 
 SENDERS = [
+    'target = { http = "POST https://{header.host}/in", hosts = ["${cell}"], headers = { X-Key = "SECRET" } }',
     'target = { http = "POST https://${cell}/in", headers = { X-Key = "SECRET" } }',
     'target = { http = "POST https://a.example/in", proxy = "http://${cell}", headers = { X-Key = "SECRET" } }',
     'target = { sftp = "sftp://mill@${cell}/in", password = "SECRET", host_key = "SHA256:' + "a" * 43 + '" }',

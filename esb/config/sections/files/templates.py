@@ -118,7 +118,7 @@ class RouteTemplates:
             if not _PARAMETER_NAME.fullmatch(parameter):
                 message = f'"{parameter}" cannot be a parameter'
                 self._diagnostics.add((*place, "params", parameter), "E114", message, "write a-z 0-9 _", key=True)
-        if not spec.parts:
+        if not spec.parts and "route" not in value:
             self._diagnostics.add(place, "E111", f'template "{name}": "route" is missing', "add route = ...", key=True)
         for path, gap in list_placeholders({"route": spec.route, "test": spec.test}):
             if gap not in spec.params and name not in self.row_names:

@@ -28,8 +28,9 @@ from esb.plugin.component import Component
 IN_LOCATION: Final = re.compile(r"[\w\[][\w.:+\[\]-]*")
 """A cell in the location of a secret. It has no slash and no @, so these keep two cells apart."""
 _SERVER_KEYS: Final = frozenset(
-    {"url", "brokers", "endpoint", "region", "proxy", "registry", "host", "port", "server", "address", "wsdl"}
+    {"url", "host", "hosts", "port", "endpoint", "region", "proxy", "redirects", "registry"}
 )
+"""The options that may name a server, beside the address of an adapter."""
 _UNSENT_KEYS: Final = frozenset({"do", "sign", "verify", "users", "tls"})
 
 
