@@ -106,6 +106,13 @@ def test_the_page_of_as2(reader: Reader) -> None:
     assert checked.text.strip().endswith("no errors"), checked.text
 
 
+def test_the_page_of_partners(reader: Reader) -> None:
+    def with_a_partner() -> None:
+        shutil.copy(reader.folder / "mill.pem", reader.folder / "certificates" / "bolt.pem")
+
+    walk(DOCS / "tasks" / "partners.md", reader, {2: with_a_partner})
+
+
 def test_the_page_of_debezium(reader: Reader) -> None:
     walk(DOCS / "reference" / "formats" / "debezium.md", reader, {})
 
