@@ -101,15 +101,14 @@ async def http_partner(mill_port: int) -> AsyncIterator[Partner]:
         received.append(await request.read())
         return web.Response()
 
-    async with await asyncio.get_running_loop().create_server(web.Server(take), LOOPBACK, 0) as server:
-        async with asyncio.TaskGroup() as tasks:
+    def send(order: bytes) -> None:
+        signature = {"X-Signature": hmac.new(TOKEN.encode(), order, "sha256").hexdigest()}
+        tasks.create_task(post(mill_port, "/orders/cora", order, signature))
 
-            def send(order: bytes) -> None:
-                signature = {"X-Signature": hmac.new(TOKEN.encode(), order, "sha256").hexdigest()}
-                tasks.create_task(post(mill_port, "/orders/cora", order, signature))
-
-            cells = {"host": f"{LOOPBACK}:{server.sockets[0].getsockname()[1]}"}
-            yield Partner(cells, TOKEN.encode(), send, lambda: received)
+    server = await asyncio.get_running_loop().create_server(web.Server(take), LOOPBACK, 0)
+    async with server, asyncio.TaskGroup() as tasks:
+        cells = {"host": f"{LOOPBACK}:{server.sockets[0].getsockname()[1]}"}
+        yield Partner(cells, TOKEN.encode(), send, lambda: received)
 
 
 async def post(port: int, path: str, body: bytes, headers: dict[str, str]) -> None:
