@@ -101,6 +101,7 @@ BESIDE = {
     "waive code": '[[waive]]\nat = "target.erp"\nreason = "r"\nuntil = 2027-03-31\n{line}',
     "waive at": '[[waive]]\ncode = "W302"\nreason = "r"\nuntil = 2027-03-31\n{line}',
     "waive reason": '[[waive]]\ncode = "W302"\nat = "target.erp"\nuntil = 2027-03-31\n{line}',
+    "waive doubt": '[[waive]]\ncode = "W481"\nat = "route.orders"\nreason = "r"\n{line}',
     "waive until": '[[waive]]\ncode = "W302"\nat = "target.erp"\nreason = "r"\n{line}',
     **{
         f"ask_first {key}": '[target.x]\nmemory = "x"\n[target.x.ask_first]\n{line}\n'

@@ -143,6 +143,8 @@ async def test_no_answer_page_or_log_line_has_a_hidden_value(
     draft = (await open_file(control, {}))["draft"]
     for door in (door for door in list_endpoints() if door.method == "GET"):
         config = {item.name: bus.bus.config.hash for item in door.parameters if item.name == "table" and item.required}
+        if door.path == "/certificates":
+            continue  # it needs a connection, and shows nothing of a message
         if door.path in ("/tables/review", "/tables/affected", "/tables/process-again"):
             continue  # they need a table's file
         config |= {"table": "route.orders"} if door.path.startswith("/tables") else {}
