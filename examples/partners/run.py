@@ -31,7 +31,7 @@ EXPECTED = {
     "erp": sorted(ORDERS.items()),
     "acme": ["AK9*A", "BIG*"],
     "bolt": ["UCI+41", "BGM+380"],
-    "cora": ['"order":"C-1"'],
+    "cora": ["R-C-1"],
 }
 """The orders that the ERP gets, and a mark of each document that a partner gets."""
 

@@ -43,6 +43,7 @@ ONLY_REFUSED = {
         "/tables/accept",
     ),
     "approvers and other editors": ("/tables/approve", "/drafts/merge"),
+    "connections": ("/certificates",),
     "contracts, shadows and channels": ("/waive", "/acks/close", "/compared/forget", "/alerts/test"),
 }
 """The endpoints that are called too, but only refuse, by the things that this bus lacks."""

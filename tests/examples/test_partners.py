@@ -13,6 +13,7 @@ import pytest
 from support.paths import ROOT
 from support.ports import free_port
 from support.servers.file_server import ACCOUNT
+from support.servers.sshd import running_sshd
 
 SCRIPT = ROOT / "examples" / "partners" / "run.py"
 
@@ -22,6 +23,12 @@ def test_each_partner_sends_an_order_and_gets_its_acknowledgement_and_invoice():
     done = subprocess.run([sys.executable, SCRIPT], capture_output=True, encoding="utf-8", check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     assert [line.split()[0] for line in done.stdout.splitlines()] == ["ok"] * 4
+
+
+@pytest.fixture
+def sshd():
+    with running_sshd() as server:
+        yield server
 
 
 async def test_the_same_trade_works_with_real_servers(sshd, openas2, tmp_path, monkeypatch):

@@ -27,6 +27,7 @@ ELSEWHERE = {
     "engine/staged/test_whole_gather.py": "gather.whole",
     "plugins/adapters/http/test_http_headers.py": "reply reply.status reply.headers",
     "plugins/adapters/mllp/test_source.py": "hl7_ack hl7_ack.text hl7_ack.fields",
+    "plugins/steps/test_steps.py": "keep.else",
     "plugins/steps/test_enrich_pages.py": "enrich.items enrich.next enrich.cursor enrich.next_method enrich.page "
     "enrich.first enrich.step enrich.end enrich.repeats enrich.pages",
     "plugins/steps/test_lists.py": "ask.arrays enrich.arrays",
