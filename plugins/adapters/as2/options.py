@@ -12,7 +12,7 @@ from esb_plugins.adapters.http.target_options import check_options as check_http
 from msgspec import Struct
 from msgspec.structs import force_setattr
 
-from esb import NameTemplate, OptionError, Secret, Size, UrlTemplate
+from esb import OptionError, Secret, Size, UrlTemplate
 
 _AS2_NAME: Final = re.compile(r"[ -~]{1,128}")
 """RFC 4130, 6.2."""
@@ -67,12 +67,11 @@ class As2Target(As2Options, frozen=True, forbid_unknown_fields=True, kw_only=Tru
     """The options of the target `as2`.
 
     `mdn` says how the receipt comes: "sync" in the response, "async" by a request to our source, or by a request to
-    this URL. `name` is the file name that the partner sees.
+    this URL.
     """
 
     compress: bool = False
     mdn: str = "sync"
-    name: NameTemplate | None = None
 
 
 class As2Source(As2Options, frozen=True, forbid_unknown_fields=True, kw_only=True):

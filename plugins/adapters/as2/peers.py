@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-import socket
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime, timedelta
-from functools import cache, partial
+from functools import cache
 from hashlib import sha256
 from pathlib import Path
 from typing import Any, Final
 
-from aiohttp import web
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import rsa
@@ -20,15 +18,12 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from esb_plugins.adapters.as2 import layers, mdn
 from esb_plugins.adapters.as2.keyring import Identity, Keyring
 from esb_plugins.adapters.as2.mime import Entity
-from esb_plugins.adapters.http.client import Client
-from esb_plugins.adapters.http.serving.request import lowercase_headers
+from esb_plugins.adapters.http.peers import http_message, posting_peer, read_http_message
+from esb_plugins.adapters.peer_moves import next_move
 
-from esb import MaybeSent, Script, SourcePeer, Unavailable, Verdict
+from esb import Move, Script, SourcePeer, Verdict, serve_streams
 
-LOOPBACK: Final = "127.0.0.1"
 MAX_BYTES: Final = 100_000_000
-CONNECT_ATTEMPTS: Final = 200
-CONNECT_INTERVAL_S: Final = 0.025
 
 
 @cache
@@ -64,65 +59,56 @@ def _exchange_keys(folder: Path) -> tuple[Keyring, dict[str, str]]:
     return Keyring([partner], [bus.certificate]), {"certificate": certificate}
 
 
-async def _play(script: Script, keyring: Keyring, request: web.BaseRequest) -> web.Response:
-    """Answers one message as the next move of the script says."""
-    headers = lowercase_headers(request)
-    opened = layers.open_layers(Entity(headers, await request.content.read()), keyring, MAX_BYTES)
-    move = script.receive(opened.document.decode())
-    if move == "close" and request.transport is not None:
-        request.transport.abort()
-    elif move in ("silence", "late"):
-        await (script.overdue if move == "late" else asyncio.Event()).wait()
+def _to_entity(http: bytes) -> Entity:
+    """Returns the headers and the body of a request or a response."""
+    return Entity.parse(http.partition(b"\r\n")[2])
+
+
+def _write_response(move: Move, headers: Mapping[str, str], signed: layers.Signed, identity: Identity) -> bytes:
     if move == "later":
-        return web.Response(status=503)
+        return http_message(b"HTTP/1.1 503 Later")
     if move == "other":
-        headers["message-id"] = "<other@example.org>"
-    report = mdn.write_report(
-        "BOLT", headers, mdn.NOT_PROCESSED if move == "no" else mdn.PROCESSED, move, opened.signed
-    )
-    receipt = layers.sign(report, keyring.ours[0]).to_entity()
-    return web.Response(body=receipt.body, headers=receipt.headers)
+        headers = {**headers, "message-id": "<other@example.org>"}
+    report = mdn.write_report("BOLT", headers, mdn.NOT_PROCESSED if move == "no" else mdn.PROCESSED, move, signed)
+    receipt = layers.sign(report, identity).to_entity()
+    return http_message(b"HTTP/1.1 200 OK", receipt.body, receipt.headers)
 
 
 @asynccontextmanager
 async def target_peer(script: Script) -> AsyncIterator[Mapping[str, Any]]:
     """Runs a partner that follows the script, and yields the options of a target that sends to it."""
     keyring, options = await asyncio.to_thread(_exchange_keys, script.folder)
-    runner = web.ServerRunner(web.Server(partial(_play, script, keyring), access_log=None), shutdown_timeout=0.01)
-    await runner.setup()
-    try:
-        await web.TCPSite(runner, LOOPBACK, 0).start()
-        yield {**options, "as2": f"http://{LOOPBACK}:{runner.addresses[0][1]}/as2"}
-    finally:
-        await runner.cleanup()
+
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        while True:
+            request = _to_entity(b"".join(await read_http_message(reader)))
+            opened = layers.open_layers(request, keyring, MAX_BYTES)
+            move = await next_move(script, opened.document.decode())
+            if move == "close":
+                return
+            if move != "silence":
+                writer.write(_write_response(move, request.headers, opened.signed, keyring.ours[0]))
+
+    async with serve_streams(serve) as address:
+        yield {**options, "as2": f"http://{address}/as2"}
+
+
+def _judge_receipt(status: int, response: bytes) -> Verdict:
+    if status != 200:
+        return "later" if status in (429, 503) else "no"
+    return "yes" if mdn.read_report(_to_entity(response)).is_processed else "no"
 
 
 @asynccontextmanager
 async def source_peer(folder: Path) -> AsyncIterator[SourcePeer]:
     """Yields a partner that signs each message, and posts it to the source. A check can find it in the request."""
     keyring, options = await asyncio.to_thread(_exchange_keys, folder)
-    with socket.create_server((LOOPBACK, 0)) as probe:
-        address = f"{LOOPBACK}:{probe.getsockname()[1]}"
-    answers: list[bytes] = []
 
-    async def send(message: bytes) -> Verdict:
+    def write_request(message: bytes) -> bytes:
         document = Entity({"Content-Type": "application/json", "Content-Transfer-Encoding": "binary"}, message)
         entity = layers.sign(document, keyring.ours[0]).to_entity()
         names = {"AS2-From": "BOLT", "AS2-To": "MILL", "Disposition-Notification-To": "BOLT"}
         headers = {**entity.headers, **names, "Message-ID": f"<{sha256(message).hexdigest()}@example.org>"}
-        async with Client() as http:
-            for _ in range(CONNECT_ATTEMPTS):
-                try:
-                    response = await http.send("POST", f"http://{address}/as2", headers, entity.body)
-                except Unavailable:  # the source is starting
-                    await asyncio.sleep(CONNECT_INTERVAL_S)
-                except MaybeSent:
-                    break
-                else:
-                    answers.append(response.body)
-                    if response.status != 200:
-                        return "later" if response.status in (429, 503) else "no"
-                    return "yes" if mdn.read_report(Entity(response.headers, response.body)).is_processed else "no"
-        return "none"
+        return http_message(b"POST /as2 HTTP/1.1", entity.body, headers)
 
-    yield SourcePeer({**options, "encrypt": False}, send, sections={"bus": {"http": address}}, answers=answers)
+    yield posting_peer({**options, "encrypt": False}, write_request, _judge_receipt)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
-from email.utils import encode_rfc2231
 from typing import Final
 
 from esb_plugins.adapters.as2 import late_receipts, layers
@@ -74,7 +73,7 @@ class As2Sender:
         headers = {
             "Content-Type": delivery.media_type or "application/octet-stream",
             "Content-Transfer-Encoding": "binary",
-            "Content-Disposition": _attachment(delivery.values.get("name") or delivery.id),
+            "Content-Disposition": f"attachment; filename={quote_name(delivery.id)}",
         }
         document = Entity(headers, body)
         return layers.sign(layers.compress(document) if self._options.compress else document, keyring.ours[0])
@@ -123,13 +122,6 @@ def message_id_of(delivery: Delivery) -> str:
     """
     rest = re.sub(r"[^\w.-]", "-", delivery.id.removeprefix(f"{delivery.message_id}."), flags=re.ASCII)
     return f"{delivery.message_id}.{rest}.{int(delivery.created)}@esb"
-
-
-def _attachment(name: str) -> str:
-    """Returns the Content-Disposition that gives a document this file name."""
-    if name.isascii() and name.isprintable():
-        return f"attachment; filename={quote_name(name)}"
-    return f"attachment; filename*={encode_rfc2231(name, 'utf-8')}"
 
 
 def _open_receipt(response: Response, keyring: Keyring) -> tuple[Opened, Mdn]:

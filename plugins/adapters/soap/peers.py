@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import socket
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from functools import partial
@@ -11,12 +10,12 @@ from pathlib import Path
 from typing import Any, Final
 
 from aiohttp import web
-from esb_plugins.adapters.http.client import Client
+from esb_plugins.adapters.http.peers import http_message, posting_peer
 from esb_plugins.adapters.soap.envelope import SOAP_1_1, Fault, addressing_blocks, detach, write_envelope, write_fault
 from esb_plugins.adapters.soap.security import write_security, write_token
 from esb_plugins.adapters.soap.wire import unpack
 
-from esb import MaybeSent, Script, SourcePeer, Unavailable, Verdict
+from esb import Script, SourcePeer, Verdict
 
 BODY: Final = b'<PlaceOrder xmlns="urn:orders">A-1</PlaceOrder>'
 OTHER_BODY: Final = b'<PlaceOrder xmlns="urn:orders">A-2</PlaceOrder>'
@@ -46,8 +45,6 @@ WSDL: Final = """\
 """
 
 LOOPBACK: Final = "127.0.0.1"
-CONNECT_ATTEMPTS = 200
-CONNECT_INTERVAL_S = 0.025
 _VERDICTS: Final[Mapping[int, Verdict]] = {200: "yes", 429: "later", 503: "later"}
 
 
@@ -84,24 +81,10 @@ async def target_peer(script: Script) -> AsyncIterator[Mapping[str, Any]]:
 @asynccontextmanager
 async def source_peer(folder: Path) -> AsyncIterator[SourcePeer]:
     """Yields a test client that posts each message to the source in an envelope with a UsernameToken."""
-    with socket.create_server((LOOPBACK, 0)) as probe:
-        address = f"{LOOPBACK}:{probe.getsockname()[1]}"
-    answers: list[bytes] = []
     login = write_security(write_token("shop", SECRET, 0, digest=False))
 
-    async def send(message: bytes) -> Verdict:
-        body = write_envelope(SOAP_1_1, [login], message)
-        async with Client() as http:
-            for _ in range(CONNECT_ATTEMPTS):
-                try:
-                    response = await http.send("POST", f"http://{address}/orders", {"Content-Type": "text/xml"}, body)
-                except Unavailable:  # the source is starting
-                    await asyncio.sleep(CONNECT_INTERVAL_S)
-                except MaybeSent:
-                    break
-                else:
-                    answers.append(response.body)
-                    return _VERDICTS.get(response.status, "no")
-        return "none"
+    def write_request(message: bytes) -> bytes:
+        envelope = write_envelope(SOAP_1_1, [login], message)
+        return http_message(b"POST /orders HTTP/1.1", envelope, {"Content-Type": "text/xml"})
 
-    yield SourcePeer({"users": {"shop": "secret:shop"}}, send, sections={"bus": {"http": address}}, answers=answers)
+    yield posting_peer({"users": {"shop": "secret:shop"}}, write_request, lambda status, _: _VERDICTS.get(status, "no"))

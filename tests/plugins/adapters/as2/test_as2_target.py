@@ -51,7 +51,7 @@ async def test_the_receipt_decides_the_outcome(name):
 
 
 async def test_a_lost_receipt_sends_the_same_bytes_with_the_same_id_and_keeps_one_evidence():
-    async with as2_partner('compress = true\nname = "März-{message.id}.edi"') as partner:
+    async with as2_partner("compress = true") as partner:
         partner.respond = lambda request, opened: None
         uid = await partner.deliver()
         partner.respond = receipt
@@ -62,7 +62,7 @@ async def test_a_lost_receipt_sends_the_same_bytes_with_the_same_id_and_keeps_on
     first, second, other = [(headers["message-id"], opened.signed.content) for headers, opened in partner.requests]
     assert first == second
     assert other[0] != first[0]
-    assert partner.requests[0][1].document.file_name == f"März-{uid}.edi"
+    assert partner.requests[0][1].document.file_name == f"{uid}.bolt"
 
 
 async def test_a_target_that_is_not_safe_to_repeat_parks_after_a_lost_receipt():
