@@ -202,13 +202,13 @@ class Admission:
             return probe_time(period, delivery.attempts), HALTED
         return None if self._has_caller(delivery) else (period.until, HELD_BACK)
 
-    async def wait_for_server(self, servers: ServerHealth, batch: Batch) -> bool:
+    async def wait_for_server(self, servers: ServerHealth, batch: Batch, places: int) -> bool:
         """Waits a moment for room at the server of a batch. Returns False if the batch was put off or has ended."""
         if any(map(_has_history, batch.rows)):
             return True
         wait = self._find_hold_back(batch.rows[0])
         if wait is None:
-            until = await servers.wait_for_turn(batch.rows[0], self._load.workers)
+            until = await servers.wait_for_turn(batch.rows[0], places)
             if until is None:
                 return True
             wait = (until, CROWDED)

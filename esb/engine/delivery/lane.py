@@ -362,9 +362,10 @@ class Lane:
     async def _try_in_turn(self, servers: ServerHealth, batch: Batch, task: asyncio.Task[Any]) -> None:
         """Tries a batch unless its server has its share of the workers already."""
         first = batch.rows[0]
+        places = (self.load.workers - 1) // self._slots.processes
         with servers.occupying(first):
             try:
-                has_turn = await self._admission.wait_for_server(servers, batch)
+                has_turn = await self._admission.wait_for_server(servers, batch, places)
             except asyncio.CancelledError:
                 self._release(batch)
                 raise

@@ -177,18 +177,18 @@ class ServerHealth:
         self._attempt_ended.set()
         self._attempt_ended = asyncio.Event()
 
-    async def wait_for_turn(self, delivery: StoredDelivery, workers: int) -> float | None:
+    async def wait_for_turn(self, delivery: StoredDelivery, places: int) -> float | None:
         """Returns None when a delivery may be tried, or the time to which it is put off. Call it within `occupying`.
 
-        A server that is busy does not get the last of the `workers`. One that is only probed, or that has failed
-        slowly, gets a single worker.
+        A server that is busy gets no worker beyond the first `places` of this process. One that is only probed, or that
+        has failed slowly, gets a single worker.
         """
         server = self._find(delivery)
         if server.workers <= 1:
             return None
         hangs = server.failures > 0 and server.attempt_s > MAX_LATENESS_S
         if server.halted_at is None and not hangs:
-            if self._busy_workers < workers:
+            if self._busy_workers <= places:
                 return None
             ended = self._attempt_ended
             lateness_s = max(self._clock.now() - max(delivery.due, delivery.accepted_at), 0.0)

@@ -12,6 +12,9 @@ from esb.engine.delivery.token_bucket import TokenBucket
 class Slots(Protocol):
     """Limits the deliveries to one target that run at the same time."""
 
+    processes: int
+    """The number of processes that share the slots."""
+
     async def acquire(self) -> int:
         """Waits for a slot and returns it. Pass it to `release` afterwards."""
         ...
@@ -43,6 +46,8 @@ class TargetLimits(Protocol):
 
 class UnlimitedSlots:
     """Always has a free slot: the number of workers of a lane limits its deliveries already."""
+
+    processes = 1
 
     async def acquire(self) -> int:
         """Returns at once."""

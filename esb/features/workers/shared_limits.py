@@ -64,7 +64,8 @@ class SharedSlots:
         self._first_waiting = self._first + LOCKS_PER_TARGET // 2
         self._worker = workers.number
         self._count = min(count, LOCKS_PER_TARGET // 2)
-        self._own_count, more = divmod(self._count, 1 + len(workers.find_all_others()))
+        self.processes = 1 + len(workers.find_all_others())
+        self._own_count, more = divmod(self._count, self.processes)
         self._max_count = self._own_count + bool(more)
         self._is_contended = False
         self._held: set[int] = set()

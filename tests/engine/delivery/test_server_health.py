@@ -5,9 +5,12 @@ from __future__ import annotations
 import asyncio
 
 import pytest
+from aiohttp import web
+from aiohttp.test_utils import RawTestServer
 from support.waiting import until
 
 from esb import Delivery
+from esb.engine.delivery.target_limits import UnlimitedSlots
 from esb.plugin.sources import Incoming
 from esb.testing.harness import Harness, open_harness
 
@@ -98,11 +101,17 @@ async def test_the_outage_of_one_host_puts_off_no_retry_for_another() -> None:
         assert bus.targets["crm"].bodies == [b"good"]
 
 
-async def test_a_host_that_hangs_leaves_a_worker_for_the_others() -> None:
+@pytest.mark.parametrize(("processes", "places"), [(1, CONCURRENCY - 1), (2, 1)])
+async def test_a_host_that_hangs_leaves_a_worker_for_the_others(
+    processes: int, places: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(UnlimitedSlots, "processes", processes)
     answers_again = asyncio.Event()
+    hanging: list[Delivery] = []
 
     async def answer(delivery: Delivery) -> str:
         if delivery.content == b"slow":
+            hanging.append(delivery)
             await answers_again.wait()
         return "ok"
 
@@ -111,9 +120,49 @@ async def test_a_host_that_hangs_leaves_a_worker_for_the_others() -> None:
         crm.answer(*[answer] * 100)
         await send(bus, b"slow", 40)
         await send(bus, b"good")
-        await until(lambda: bus.bus.outbound.lanes["crm"].load.in_flight == CONCURRENCY - 1)
+        await until(lambda: len(hanging) >= places)
         bus.clock.advance(1.1)
         await until(lambda: crm.bodies == [b"good"])
+        assert len(hanging) == places
         answers_again.set()
         await bus.advance(5)
         assert crm.bodies.count(b"slow") == 40
+
+
+def open_peer(status: int, paths: list[str]) -> RawTestServer:
+    async def answer(request: web.BaseRequest) -> web.Response:
+        paths.append(request.path)
+        return web.Response(status=status)
+
+    return RawTestServer(answer)
+
+
+def with_login(login: str) -> str:
+    target = 'http = "POST http://127.0.0.1:{string(raw)}/"\nhosts = ["127.0.0.1"]\ncookies = true\nauth = "crm"\n'
+    return config_text(f'{target}{REPEATS}[secrets]\ncrm = "file:password"\n[auth.crm]\n{login}')
+
+
+@pytest.mark.parametrize("kind", ["basic", "ntlm"])
+async def test_a_host_that_refuses_a_session_is_held_back_alone(kind: str) -> None:
+    refused: list[str] = []
+    taken: list[str] = []
+    async with open_peer(401, refused) as bad, open_peer(200, taken) as good:
+        text = with_login(f'{kind} = "mill"\npassword = "secret:crm"')
+        async with open_harness(text, files={"password": "the-right-one"}, real=["crm"]) as bus:
+            for server in [bad] * 6 + [good]:
+                await send(bus, str(server.port).encode())
+                await bus.settled()
+            assert bus.bus.outbound.lanes["crm"].flow.pause is None
+            assert (len(refused), len(taken)) == (3, 1)
+
+
+async def test_a_refused_token_pauses_the_target_because_all_its_hosts_need_it() -> None:
+    refused: list[str] = []
+    async with open_peer(401, refused) as provider:
+        text = with_login(f'oauth2 = "{provider.make_url("/token")}"\nid = "mill"\nsecret = "secret:crm"')
+        async with open_harness(text, files={"password": "the-wrong-one"}, real=["crm"]) as bus:
+            for _ in range(6):
+                await send(bus, str(provider.port).encode())
+                await bus.settled()
+            assert bus.bus.outbound.lanes["crm"].flow.pause is not None
+            assert set(refused) == {"/token"}
