@@ -83,6 +83,8 @@ class LaneManager:
 
 def limit_backlogs(store: Store, config: Config) -> None:
     """Gives the store the backlog limit of each target: how many deliveries and bytes may wait for it."""
+    names = config.names
+    store.backlog.partners = {names.stored("route", row): names.stored("target", row) for row in config.rows}
     for target in config.targets.values():
         limit = target.backlog
         store.backlog.set_limit(

@@ -8,6 +8,7 @@ from support.ports import free_port
 from support.waiting import connect_when_open
 
 from esb import Busy
+from esb.engine.store.backlog import Backlog, BacklogLimits
 from esb.testing.harness import open_harness
 
 HEAD = """esb = 2
@@ -83,3 +84,27 @@ async def test_only_the_callers_for_the_full_partner_are_refused(to: str) -> Non
                 statuses.append(response.status)
             await bus.settled()
         assert statuses == [202, 202, 503, 202]
+
+
+def fill(backlog: Backlog, target: str) -> int:
+    while backlog.admission_error([target]) is None:
+        backlog.add(target, 1, 1)
+    return backlog.rows.get(target, 0)
+
+
+@pytest.mark.parametrize("limits", [BacklogLimits(rows=400), BacklogLimits(size=400)], ids=["rows", "size"])
+def test_many_full_backlogs_leave_room_for_each_other_target(limits: BacklogLimits) -> None:
+    backlog = Backlog(limits)
+    targets = list("abcdefghij")
+    for target in targets:
+        backlog.set_limit(target)
+    assert [fill(backlog, target) for target in targets] == [100] * 3 + [10] * 7
+    backlog.add("a", -100, -100)
+    assert not backlog.full.keys() & targets[3:]
+
+
+def test_a_backlog_above_the_default_may_use_the_end_of_the_outbox() -> None:
+    backlog = Backlog(BacklogLimits(rows=400))
+    backlog.set_limit("crm")
+    backlog.set_limit("erp", rows=380)
+    assert fill(backlog, "erp") == 380
