@@ -9,12 +9,11 @@ from decimal import Decimal
 from typing import Any, Final
 
 from esb.config.contracts.field_list import ListedField
+from esb.config.contracts.value_check import find_fault
 from esb.config.contracts.value_types import NUMBER_PATTERN, Range, TypedReading
 from esb.expressions.program import load_function
 
 IsValid = Callable[[Any], bool]
-ExplainInvalid = Callable[[ListedField, Any, TypedReading], str]
-"""Explains why a single value is invalid; "" when it is valid."""
 
 _SIMPLE_PATTERN: Final = re.compile(
     r"(?:(?:\[[A-Za-z0-9 _.,:/-]+\]|\\d|[A-Za-z0-9 _:/-])(?:\{\d{1,3}(?:,\d{0,3})?\}|[+*?])?)+"
@@ -25,7 +24,7 @@ _MAX_FAST_DIGITS: Final = 16
 """Numbers with this many digits or more go through the slower check."""
 
 
-def compile_check(field: ListedField, explain: ExplainInvalid, *, reading: TypedReading, closed: bool) -> IsValid:
+def compile_check(field: ListedField, *, reading: TypedReading, closed: bool) -> IsValid:
     """Compiles the check of a field and its subfields into one function, because a call for each value would cost more
     than the check itself.
 
@@ -38,7 +37,7 @@ def compile_check(field: ListedField, explain: ExplainInvalid, *, reading: Typed
     }
     lines = ["def run(tree):", " if type(tree) is not dict: return type(tree) is list and all(map(is_valid, tree))"]
     for number, (name, subfield) in enumerate(field.subfields.items()):
-        namespace[f"check{number}"] = _compile_value_check(subfield, explain, reading, closed=closed)
+        namespace[f"check{number}"] = _compile_value_check(subfield, reading, closed=closed)
         inline = _inline_check(subfield, reading.typed, str(number), namespace)
         lines += [
             f" t = tree.get({name!r})",
@@ -51,12 +50,10 @@ def compile_check(field: ListedField, explain: ExplainInvalid, *, reading: Typed
     return is_valid
 
 
-def _compile_value_check(
-    field: ListedField, explain: ExplainInvalid, reading: TypedReading, *, closed: bool
-) -> IsValid:
+def _compile_value_check(field: ListedField, reading: TypedReading, *, closed: bool) -> IsValid:
     """The check for one field and its subfields. When its type is not `list`, the check applies to each
     item of a list."""
-    check_subfields = compile_check(field, explain, reading=reading, closed=closed) if field.subfields else None
+    check_subfields = compile_check(field, reading=reading, closed=closed) if field.subfields else None
     is_list = field.spec.type == "list"
     if check_subfields is not None and field.spec.type is None and not _has_limits(field):
         return check_subfields  # it checks the items of a list itself
@@ -66,7 +63,7 @@ def _compile_value_check(
             value = value if reading.typed or type(value) is list else [value]
         elif type(value) is list:
             return all(map(is_valid_value, value))
-        return not explain(field, value, reading) and (check_subfields is None or check_subfields(value))
+        return find_fault(field, value, reading) is None and (check_subfields is None or check_subfields(value))
 
     return is_valid_value
 

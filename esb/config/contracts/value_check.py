@@ -25,12 +25,6 @@ class Fault(NamedTuple):
     text: str
 
 
-def explain_invalid(field: ListedField, value: Any, reading: TypedReading) -> str:
-    """Explains why a single value is invalid; "" when it is valid."""
-    fault = find_fault(field, value, reading)
-    return "" if fault is None else fault.text
-
-
 def find_fault(field: ListedField, value: Any, reading: TypedReading) -> Fault | None:
     """Returns the fault of a single value, or None when it is valid."""
     is_number = field.spec.type in ("int", "decimal") or (field.spec.type is None and field.range is not None)
