@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from contextlib import AbstractAsyncContextManager
+from pathlib import Path
 from typing import Any, Final
 
 from esb_plugins.adapters.as2.endpoint import answer_closed, remove_partner
@@ -21,7 +22,7 @@ from esb_plugins.adapters.as2.options import As2Options, As2Source, As2Target, c
 from esb_plugins.adapters.as2.receipt_address import find_receipt_url
 from esb_plugins.adapters.http.target import probe as probe_http
 
-from esb import Component, Context, Reach, Remote, Sample, hook, lazy_peer
+from esb import Component, Context, Reach, Remote, Sample, Script, SourcePeer, hook
 
 _NEEDS: Final[Mapping[str, str]] = {"asn1crypto": "as2"}
 
@@ -59,12 +60,24 @@ def _reach(options: As2Options) -> Reach:
     return Reach(reads=[options.ca, *options.certificate_files])
 
 
+def _target_peer(script: Script) -> AbstractAsyncContextManager[Mapping[str, Any]]:
+    from esb_plugins.adapters.as2 import peers
+
+    return peers.target_peer(script)
+
+
+def _source_peer(folder: Path) -> AbstractAsyncContextManager[SourcePeer]:
+    from esb_plugins.adapters.as2 import peers
+
+    return peers.source_peer(folder)
+
+
 SAMPLE: Final = Sample(
     body=b'{"id":"A-1"}',
     other=b'{"id":"A-2"}',
     media_type="application/json",
-    target_peer=lazy_peer(f"{__name__}.peers:target_peer"),
-    source_peer=lazy_peer(f"{__name__}.peers:source_peer"),
+    target_peer=_target_peer,
+    source_peer=_source_peer,
 )
 
 _EXAMPLE: Final = """
