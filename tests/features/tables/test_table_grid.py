@@ -159,6 +159,18 @@ async def test_a_paste_names_the_rows_that_it_overwrites(browser: Browser, tmp_p
         await expect(tab.locator("#saved")).to_have_text("No changes")
 
 
+async def test_a_pasted_certificate_fills_one_cell(browser: Browser, tmp_path: Path) -> None:
+    lines = ["-----BEGIN CERTIFICATE-----", "MIID", "-----END CERTIFICATE-----"]
+    one_line = " ".join(lines)
+    async with open_grid(browser, tmp_path) as (_, tab):
+        await tab.get_by_label("key, row 1").focus()
+        await paste(tab, "\r\n".join(lines) + "\r\n")
+        await expect(tab.get_by_label("key, row 1")).to_have_value(one_line)
+        await expect(tab.get_by_label("key, row 2")).to_have_value("bolt")
+        await paste(tab, f"{one_line}\n{one_line}\n")  # a column of a spreadsheet
+        await expect(tab.get_by_label("key, row 2")).to_have_value(one_line)
+
+
 async def test_a_viewer_sees_both_choices_of_the_bus_for_a_short_code(browser: Browser, tmp_path: Path) -> None:
     async with (
         open_page_bus(tmp_path, table_depots.CONFIG, {"lookups/depots.csv": table_depots.DEPOTS}) as bus,

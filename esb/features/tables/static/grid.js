@@ -4,7 +4,10 @@
 const MAX_PASTED_ROWS = 1000;
 
 // Spreadsheets copy cells with tabs between them, and with quotes around a cell that has a tab or a line break.
+// A certificate in PEM is one cell, because its lines would overwrite the cells of the rows below.
 function parseCopied(text) {
+  const isPem = /^-----BEGIN [A-Z0-9 ]+-----$/m.test(text) && !/[\t"]/.test(text);
+  if (isPem) return [[text.trim().replace(/\s+/g, " ")]];
   const lines = [[]];
   const cell = /(?:"(?=(?:[^"\t\n]|"")*[\t\n])((?:[^"]|"")*)"|([^\t\n]*))([\t\n])/gy;
   const whole = text.replace(/\r\n?/g, "\n");
