@@ -54,7 +54,7 @@ def test_a_credential_comes_from_the_service_manager(tmp_path: Path, monkeypatch
         ("secret:other", "env:X", 'no secret named "other"'),
         ("secret:erp", "env:ESB_TEST_IS_NOT_SET", "the environment variable ESB_TEST_IS_NOT_SET is not set"),
         ("secret:erp", "file:gone", "cannot be read: No such file"),
-        ("secret:erp", "file:binary", "cannot be read: it is not UTF-8"),
+        ("secret:erp", "file:binary", "cannot be read: it is not UTF-8. Convert a .pfx"),
         ("secret:erp", "plain", "is not env:VAR, file:PATH or credential:NAME"),
     ],
 )

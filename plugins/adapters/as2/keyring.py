@@ -64,7 +64,10 @@ def read_certificates(options: As2Options, context: Context) -> list[x509.Certif
         except OSError as error:
             raise OptionError("certificate", f'"{text}" cannot be read: {error.strerror}', code="E121") from error
         except (ValueError, UnsupportedAlgorithm) as error:
-            hint = "name a file that ends with .pem, .crt, .cer or .der, or paste the whole text of the certificate"
+            hint = (
+                "name a file that ends with .pem, .crt, .cer or .der, or paste the whole text of the certificate. "
+                "Of a .p7b file, take the partner's own certificate from the output of openssl pkcs7 -print_certs"
+            )
             raise OptionError("certificate", f'"{text[:40]}" is no certificate with an RSA key', hint) from error
     return certificates
 

@@ -113,6 +113,7 @@ async def test_a_late_receipt_that_never_comes_is_overdue_and_a_refused_request_
         ('from = { connection = "bolt" }', 'from = { memory = "x" }', "no source as2 takes the receipts of BOLT"),
         ("certificates/bolt.pem", "certificates/none.pem", "cannot be read"),
         ("certificates/bolt.pem", "MIIDazCC", "is no certificate"),
+        ("certificates/bolt.pem", "certificates/bolt.p7b", "openssl pkcs7"),
         ('key = "secret:as2"', 'key = "secrets/as2"', "the key must be a secret"),
         ('key = "secret:as2"', 'key = "secret:none"', "none"),
     ],
