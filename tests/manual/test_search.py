@@ -82,6 +82,8 @@ def test_an_exact_name_finds_its_definition_first(name: str, place: str, line: s
 @pytest.mark.slow
 def test_questions_of_other_products_find_their_page_first() -> None:
     assert find("a fallback for a failed call")[0] == "tasks/patterns/content-enricher.md#a-fallback-for-a-failed-call"
+    assert find("an endpoint from a table")[0] == "tasks/partners.md#trade-with-partners"
+    assert find("dynamic send port")[0] == "tasks/partners.md#trade-with-partners"
     assert find("compare two data sets")[0].startswith("tasks/jobs/compare-two-data-sets.md")
 
 
