@@ -35,7 +35,7 @@ from esb.engine.delivery.token_bucket import TokenBucket
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES
 from esb.engine.tasks import release_frames
-from esb.errors import DeliveryError, MaybeSent, Unauthorized, Unavailable, cause_code, describe
+from esb.errors import EsbError, MaybeSent, Unauthorized, Unavailable, cause_code, describe
 from esb.message.csv.joined_rows import DeliveryRows
 from esb.message.guesses import WORK
 from esb.plugin.renames import describe_with_rename
@@ -177,7 +177,7 @@ class Lane:
     async def _back_off(self, error: BaseException) -> None:
         """Reports the target as down, and waits before the next try to open it."""
         self._context.health(f"target.{self.name}", "down", describe_with_rename(error), cause_code(error))
-        if not isinstance(error, (DeliveryError, OSError)):
+        if not isinstance(error, (EsbError, OSError)):
             log.error("target %s: error in its code. esb connects again", self.name, exc_info=error)
         await self._context.clock.sleep(float(self.settings.policy.transient.first))
 

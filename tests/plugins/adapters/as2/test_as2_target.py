@@ -8,10 +8,13 @@ from functools import partial
 import pytest
 from click.testing import CliRunner
 from esb_plugins.adapters.as2 import mdn
-from support.as2_bus import As2Bus, partner_text
+from support.as2_bus import HEAD, As2Bus, key_files, partner_text
 from support.as2_partner import ORDER, as2_partner, receipt
+from support.ports import free_port
+from support.waiting import until
 
 from esb.cli import esb
+from esb.testing.harness import open_harness
 
 
 def _edited(pattern, replacement):
@@ -128,3 +131,10 @@ def test_the_check_names_a_setting_that_cannot_work(tmp_path, old, new, words):
     wrong = check()
     assert wrong.exit_code != 0
     assert words in wrong.output
+
+
+async def test_a_key_in_a_pfx_file_is_reported_with_its_cure_and_without_a_traceback(caplog):
+    text = HEAD.format(port=free_port()) + partner_text("BOLT", f"http://127.0.0.1:{free_port()}/as2")
+    async with open_harness(text, files=key_files() | {"secrets/as2": b"0\x82"}, real=("bolt",)):
+        await until(lambda: "openssl pkcs12" in caplog.text)
+    assert "error in its code" not in caplog.text
