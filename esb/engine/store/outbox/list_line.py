@@ -28,6 +28,10 @@ EXISTS (SELECT 1 {_LOWER_RECORDS} AND seq < head.seq) OR EXISTS (SELECT 1 {_HIGH
 EXISTS (SELECT 1 {_LISTS} AND seq < head.seq))""".format(target="head.target")
 """Whether the delivery `head` waits for a crossing line. The parameter `any` is the result of `list_key`."""
 
+WITH_LISTS: Final = f"""(SELECT json_group_array(one.value) FROM json_each(:targets) one
+WHERE EXISTS (SELECT 1 {_LISTS}))""".format(target="one.value")
+"""Those of the `targets` that have a list in their line, as JSON."""
+
 _IS_BEHIND: Final = f"SELECT {IS_BEHIND_OTHERS} FROM delivery head WHERE head.id = :row"
 _LAST_LIST: Final = f"SELECT coalesce(max(seq), 0) {_LISTS}".format(target=":target")
 _LAST_RECORD: Final = f"""SELECT max((SELECT coalesce(max(seq), 0) {_LOWER_RECORDS}),

@@ -41,12 +41,14 @@ _SLIP_END = f"SELECT max(line), max(seq) FROM delivery WHERE {_ON_SLIP}"
 _LINE_HEAD = f"SELECT id, state, due FROM delivery WHERE {_AT_TARGET} ORDER BY seq LIMIT 1"
 _SLIP_HEAD = f"SELECT id, state, due FROM delivery WHERE {_ON_SLIP} ORDER BY seq LIMIT 1"
 _LINE_ENDS = f"SELECT column3 AS number, {_END_CELLS} FROM {{}} WHERE EXISTS (SELECT 1 {_OF_LINE})"
-_WAITING_HEADS = f"""SELECT json_group_object(CAST(head.id AS TEXT), ended.id) FROM json_each(:ended) wanted
+_WAITING_HEADS = f"""SELECT json_group_object(CAST(head.id AS TEXT), ended.id), {list_line.WITH_LISTS}
+FROM json_each(:ended) wanted
 CROSS JOIN delivery ended ON ended.id = wanted.value CROSS JOIN delivery head ON head.id = (
 SELECT id FROM delivery INDEXED BY delivery_line
 WHERE target = ended.target AND order_key = ended.order_key AND line IS NOT NULL ORDER BY seq LIMIT 1)
 WHERE head.state = 'due' AND head.due IS NULL AND NOT {list_line.IS_BEHIND_OTHERS}"""
-"""The heads without a due time in the lines that some rows have left, each with one of these rows."""
+"""The heads without a due time in the lines that some rows have left, each with one of these rows. The same
+statement names the targets with lists, because most have none, and a second statement would slow each commit."""
 _WAKE = "UPDATE delivery SET due = ? WHERE id IN (SELECT value FROM json_each(?))"
 _PARK_FOLLOWERS = """UPDATE delivery SET state = 'parked', error = ?, cause = '', fingerprint = ?
 WHERE target = ? AND order_key = ?
@@ -253,10 +255,16 @@ def wake_heads(transaction: Transaction, ended: Sequence[StoredDelivery]) -> dic
     Returns each of these by the row of its predecessor. The deliveries must not be stops of routing slips.
     """
     db = transaction.db
-    for target, has_list_left in {(row.target, row.order_key == ANY_KEY) for row in ended}:
-        list_line.wake_crossing(transaction, target, has_list_left=has_list_left)
-    values = {"ended": msgspec.json.encode([row.row for row in ended]), "any": list_line.list_key(db)}
-    (encoded,) = db.execute(_WAITING_HEADS, values).fetchone()
+    for target in {row.target for row in ended if row.order_key == ANY_KEY}:
+        list_line.wake_crossing(transaction, target, has_list_left=True)
+    values = {
+        "ended": msgspec.json.encode([row.row for row in ended]),
+        "targets": msgspec.json.encode({row.target for row in ended if row.order_key != ANY_KEY}),
+        "any": list_line.list_key(db),
+    }
+    encoded, with_lists = db.execute(_WAITING_HEADS, values).fetchone()
+    for target in msgspec.json.decode(with_lists):
+        list_line.wake_crossing(transaction, target, has_list_left=False)
     predecessors = _decode_heads(encoded)
     if not predecessors:
         return {}
