@@ -72,6 +72,7 @@ async def join_deliveries(name: str, deliveries: Sequence[Delivery], joiner: Bod
     return Delivery(
         id=name,
         message_id=name.partition(".")[0],
+        joined=tuple(dict.fromkeys(delivery.message_id for delivery in deliveries)),
         route=first.route,
         target=first.target,
         attempt=max(delivery.attempt for delivery in deliveries),

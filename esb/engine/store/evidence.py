@@ -1,13 +1,15 @@
 """Keeps the signed bytes and the receipts that prove an exchange with a partner.
 
 Each piece is stored like a tapped copy of its message. So it is encrypted, backed up, erased and pruned with it. Where
-another worker or node has the message, the piece stands alone, and its key names the message.
+another worker or node has the message, the piece stands alone, and its key names the message. So does the piece of a
+batch, whose key also names each of its messages.
 """
 
 from __future__ import annotations
 
 import asyncio
 import gzip
+from collections.abc import Sequence
 from functools import partial
 from hashlib import sha256
 from typing import Final
@@ -27,17 +29,23 @@ EVIDENCE_KEY: Final = "evidence_of"
 """The business key of a piece of evidence. Its value is the id of the message."""
 NAME_FIELD: Final = "evidence"
 """The field of `source` with the name of the piece."""
+BATCH_FIELD: Final = "batch"
+"""The field of `source` with the id of the batch, if the piece is of one."""
 _MESSAGE = f"SELECT coalesce(root, id), route, caller, {inherited.CONFIG_HASH} FROM message m WHERE id = ?"
 
 
 class Evidence(Struct, frozen=True, kw_only=True):
-    """A piece of evidence for a message of a route. `subject` are the bytes that it is about."""
+    """A piece of evidence for a message of a route. `subject` are the bytes that it is about.
+
+    For a batch, `message_id` is its own id, and `joined` has those of its messages.
+    """
 
     message_id: str
     route: str
     name: str
     content: bytes
     subject: bytes
+    joined: Sequence[str] = ()
 
 
 async def keep_evidence(store: Store, evidence: Evidence) -> None:
@@ -50,14 +58,15 @@ async def keep_evidence(store: Store, evidence: Evidence) -> None:
     if await store.query(find_row, uid) is not None:
         return
     packed = await asyncio.to_thread(gzip.compress, evidence.content, 1)
+    of_batch = {BATCH_FIELD: evidence.message_id} if evidence.joined else {}
     new = NewMessage(
         uid=uid,
         made="tap",
         route=evidence.route,
         accepted_at=store.clock.now(),
         body=NewBody(data=packed, size=len(packed), media="application/gzip"),
-        source={NAME_FIELD: evidence.name},
-        keys={EVIDENCE_KEY: evidence.message_id},
+        source={NAME_FIELD: evidence.name, **of_batch},
+        keys={EVIDENCE_KEY: [evidence.message_id, *evidence.joined]},
     )
     written = await store.body_rows.write_large(new)
     is_new = await store.write(partial(_insert, new=written, message_id=evidence.message_id))

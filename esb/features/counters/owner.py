@@ -142,7 +142,7 @@ class CounterClient(CounterService):
             ticket=make_ticket(delivery.id, delivery.created),
             attempt=uuid4().hex,
             target=delivery.target,
-            messages=[delivery.message_id],
+            messages=delivery.joined or [delivery.message_id],
             within_s=within_s,
             parts=parts,
         )

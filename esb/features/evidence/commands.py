@@ -33,8 +33,9 @@ def evidence(message: str, folder: Path, unmask: str | None, file: Path | None) 
     trace: Trace = call_api(file, "GET", f"/trace/{quote(message, safe='')}")
     pieces: dict[str, EvidenceFile] = {}
     for journey in trace["journeys"]:
-        found: EvidenceFiles = call_api(file, "GET", f"/evidence/{journey['id']}", {"unmask": unmask})
-        pieces |= {piece["id"]: piece for piece in found["files"]}
+        pieces |= _read_pieces(file, journey["id"], unmask)
+    for batch in {piece["batch"] for piece in pieces.values() if piece["batch"]}:
+        pieces |= _read_pieces(file, batch, unmask)
     if not pieces:
         raise click.ClickException("the message has no evidence: it has not gone by AS2, or its bodies are pruned")
     folder.mkdir(parents=True, exist_ok=True)
@@ -42,6 +43,11 @@ def evidence(message: str, folder: Path, unmask: str | None, file: Path | None) 
         path = folder / _file_name(piece)
         path.write_bytes(gzip.decompress(b64decode(piece["content"])))
         print_line(str(path))
+
+
+def _read_pieces(file: Path | None, uid: str, unmask: str | None) -> dict[str, EvidenceFile]:
+    found: EvidenceFiles = call_api(file, "GET", f"/evidence/{uid}", {"unmask": unmask})
+    return {piece["id"]: piece for piece in found["files"]}
 
 
 def _file_name(piece: EvidenceFile) -> str:

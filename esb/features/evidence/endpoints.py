@@ -10,7 +10,7 @@ from esb.admin.endpoints.endpoint import Endpoint
 from esb.admin.request_parsing import BadRequest
 from esb.admin.request_types import ActingUser
 from esb.admin.store import message_queries
-from esb.engine.store.evidence import EVIDENCE_KEY, NAME_FIELD
+from esb.engine.store.evidence import BATCH_FIELD, EVIDENCE_KEY, NAME_FIELD
 from esb.engine.store.journeys import read_journey
 
 
@@ -23,10 +23,14 @@ class EvidenceRequest(ActingUser):
 
 
 class EvidenceFile(TypedDict):
-    """A signed document or receipt. `content` is packed with gzip, in base64."""
+    """A signed document or receipt. `content` is packed with gzip, in base64.
+
+    `batch` is the id of the batch in which the message was sent, or "". A late receipt is found only by that id.
+    """
 
     id: str
     name: str
+    batch: str
     content: str
 
 
@@ -51,7 +55,9 @@ async def read_evidence(control: ControlBus, request: EvidenceRequest) -> Eviden
         packed = await control.access.read_body(journey.body, journey.body_file)
         if packed:
             content = await asyncio.to_thread(b64encode, packed)
-            files.append({"id": piece.uid, "name": journey.source[NAME_FIELD], "content": content.decode()})
+            name = journey.source[NAME_FIELD]
+            batch = journey.source.get(BATCH_FIELD, "")
+            files.append({"id": piece.uid, "name": name, "batch": batch, "content": content.decode()})
     return {"files": files}
 
 

@@ -112,7 +112,7 @@ class As2Sender:
     async def _keep(self, delivery: Delivery, kind: str, signed: Signed, headers: dict[str, str]) -> None:
         evidence = await self._context.thread(signed.to_evidence, headers)
         name = f"{kind}-{delivery.id}"
-        await self._context.keep_evidence(delivery.message_id, name, evidence, of=signed.content, route=delivery.route)
+        await self._context.keep_evidence(delivery, name, evidence, of=signed.content)
 
 
 def message_id_of(delivery: Delivery) -> str:

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import pytest
-from support.as2_partner import ORDER, as2_partner, secured
+from support.as2_partner import ORDER, as2_partner, receipt, secured
+from support.waiting import until
 
 from esb.admin.request_parsing import BadRequest
 from esb.engine.store.evidence import Evidence, keep_evidence
+from esb.features.counters.acknowledgements import list_acknowledgements
 from esb.features.erasure.erasures import describe_sources
 from esb.features.erasure.store.family import FamilySearch
 from esb.features.erasure.store.subject import Subject
+from esb.features.evidence.endpoints import read_evidence
 
 
 async def test_evidence_needs_unmask_where_fields_are_hidden():
@@ -35,3 +38,25 @@ async def test_an_erasure_finds_the_evidence_that_stands_alone_in_another_store(
 
         assert [member.made for member in (await store.query(follow)).own.values()] == ["tap"]
         assert sources.has_evidence
+
+
+async def test_each_message_of_a_batch_leads_to_its_evidence_and_its_wait():
+    async with as2_partner('mdn = "async"') as partner:
+        batch = 'batch = { count = 2, wait = "1m", as = "lines" }'
+        await partner.harness.apply_config(partner.text.replace('retry = "quick"', batch))
+        partner.respond = lambda request, opened: None
+        uids = [await partner.deliver(body) for body in (b"one", b"two")]
+        await until(lambda: partner.requests)
+        assert (await list_acknowledgements(partner.control, {}))["acks"][0]["messages"] == uids
+        await partner.post(receipt(*partner.requests[0]), disposition_notification_to=None)
+        [piece] = (await read_evidence(partner.control, {"id": uids[1]}))["files"]
+        assert [name[:7] for name, _ in await partner.evidence(piece["batch"])] == ["message", "receipt"]
+        store = partner.harness.bus.store
+        sources = describe_sources(partner.harness.bus.config, store.bodies)
+
+        def follow(db):
+            search = FamilySearch(db, sources, Subject("customer", "4711"))
+            search.follow(f"own-evidence:{uids[0]}")
+            return search.finish()
+
+        assert [member.uid for member in (await store.query(follow)).shared.values()] == [piece["id"]]

@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 from msgspec import Struct
 
 from esb.admin.store import message_queries
-from esb.engine.store.evidence import EVIDENCE_KEY
+from esb.engine.store.evidence import BATCH_FIELD, EVIDENCE_KEY
 from esb.engine.store.journeys import delivery_id
 from esb.engine.store.outbox.rows import HELD_STATES, unpack_keys, unpack_values
 from esb.engine.store.records import BusinessKeys
@@ -191,7 +191,7 @@ class FamilySearch:
         if kind in ("own-evidence", "shared-evidence"):
             for piece in message_queries.messages(self._db, key=f"{EVIDENCE_KEY}={uid}", limit=-1):
                 for member in self._read("WHERE m.id = ?", piece.row):
-                    self._add(member, is_own=kind == "own-evidence")
+                    self._add(member, is_own=kind == "own-evidence" and BATCH_FIELD not in self._source_of(member.row))
         if kind in ("own", "shared", "origin"):
             for member in self._read(f"WHERE m.id = {ROW_OF_UID}", uid):
                 if kind == "origin":
