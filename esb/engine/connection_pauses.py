@@ -9,9 +9,12 @@ import asyncio
 import logging
 from collections.abc import Mapping, Sequence
 
+from msgspec.structs import replace
+
 from esb.clock import Clock, sleep_or_event
 from esb.config.model import Config
 from esb.config.specs.components import Place
+from esb.config.tools.row_changes import compare_template_rows
 from esb.engine.delivery.connection_switch import ConnectionPause
 from esb.engine.delivery.flow_control import BY_TIME
 from esb.engine.delivery.lane import Lane
@@ -66,12 +69,26 @@ class ConnectionPauses:
         self._pauses.pop(name, None)
         self._switch_uses(self._lanes)
 
-    def apply_config(self, config: Config, new_lanes: Mapping[str, Lane]) -> None:
+    def _follow_renames(self, before: Config, config: Config) -> None:
+        """Moves the pause of each renamed row to its present name, because a connection has no stored one."""
+        if self._pauses.keys() <= config.connections.keys():
+            return
+        renames = {row.was: row.name for row in config.rows.values()}
+        renames |= {change.sides[0].name: change.name for change in compare_template_rows(before, config)}
+        for old in self._pauses.keys() - config.connections.keys():
+            if (new := renames.get(old, "")) in config.connections:
+                pause = replace(self._pauses.pop(old), name=new)
+                self._pauses[new] = pause
+                self._store.pauses.set_pause("connection", new, reason=pause.reason, until=pause.until, by=pause.by)
+                self._store.pauses.clear_pause("connection", old, by="rename")
+
+    def apply_config(self, before: Config, config: Config, new_lanes: Mapping[str, Lane]) -> None:
         """Applies the pauses to the sources and lanes of a new configuration.
 
         The lanes that end stay as they are, so that none opens its adapter again.
         """
         self._names = connections_by_use(config)
+        self._follow_renames(before, config)
         kept = {name: lane for name, lane in self._lanes.items() if name in config.targets}
         self._switch_uses({**kept, **new_lanes})
 

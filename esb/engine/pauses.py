@@ -119,6 +119,7 @@ class Pauses:
                 self.connections.pause(stored.name, stored.reason, until=stored.until, by=stored.by, since=BEFORE_ALL)
             elif stored.name in self._lanes:
                 self._pause_lane(self._lanes[stored.name], stored)
+        self.connections.apply_config(self._config, self._config, {})  # a row may have been renamed meanwhile
 
     def _active_parts(self) -> Sequence[tuple[str, str]]:
         """All targets and routes that the configuration does not pause."""
@@ -214,7 +215,7 @@ class Pauses:
             elif ("target", name) in self._stored:
                 self._pause_lane(lane, self._stored["target", name])
             lane.settings.expiry_suspended = bool(self.clock_problem)
-        self.connections.apply_config(config, lanes)
+        self.connections.apply_config(before, config, lanes)
         for name, lane in {**self._lanes, **lanes}.items():
             known = before.targets.get(name)
             spec = config.targets.get(name)

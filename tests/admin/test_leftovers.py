@@ -26,7 +26,7 @@ from esb.features.replay.job import ReplayJob
 pytestmark = pytest.mark.slow
 ENDPOINTS = {(item.method, item.path): item for item in list_endpoints()}
 ONLY_REFUSED = {
-    "other nodes": ("/reclaim", "/nodes/forget", "/nodes/change", "/tables/exchange", "/replan"),
+    "other nodes": ("/reclaim", "/nodes/forget", "/nodes/change", "/tables/exchange", "/tables/open-items", "/replan"),
     "sources with a position": (
         "/sources/seek",
         "/sources/reset",

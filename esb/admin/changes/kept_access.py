@@ -16,6 +16,7 @@ from esb.config.names.renames import find_later_names
 from esb.config.sections.access.users import is_person
 from esb.config.sections.files.config_files import ConfigFiles
 from esb.config.sections.option_values import leaves
+from esb.config.sections.rows.expansion import without_rows
 from esb.config.specs.components import Place
 from esb.config.toml import syntax
 from esb.config.toml.diagnostics import Diagnostics, SourceMap
@@ -75,7 +76,9 @@ def keep_access(
     names = find_later_names(running, earlier)
     earlier = earlier.written
     now = _with_names(_read_values(running, registry), names)
-    now_expanded = _with_names(running.raw_values, names)
+    # The secrets of a renamed row have its name, so they must go back with it.
+    leaving = {name: row for name, row in running.rows.items() if name not in earlier.rows}
+    now_expanded = _with_names(without_rows(running.raw_values, leaving), names)
     written = _read_values(earlier, registry)
     shared = {names.stored_place(use[:2]) for item in running.connections.values() for use in item.uses}
     shared |= {use[:2] for item in earlier.connections.values() for use in item.uses}

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import sqlite3
 from collections import Counter
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from typing import Final, get_args
 
 from esb.config.model import Config
@@ -19,25 +19,19 @@ from esb.message.part_names import PartKind
 StoredPart = tuple[str, str]
 """The kind of a part, and its name in the store."""
 
+REMOVAL_HINT: Final = "fill in its column off instead. For a new name, write the former one into the column was"
 _OPEN_ITEMS: Final = """SELECT 'target', target, rows FROM waiting
-UNION ALL SELECT 'target', target, count(*) FROM delivery WHERE state IN ('dead', 'parked') GROUP BY target
+UNION ALL SELECT 'target', target, n FROM held_group WHERE state = 'dead' AND target <> ''
 UNION ALL SELECT 'route', route, count(*) FROM message WHERE state IN ('quarantined', 'unmatched', 'dead')
     AND NOT EXISTS (SELECT 1 FROM delivery WHERE delivery.message = message.id) GROUP BY route
 UNION ALL SELECT 'route', route, count(*) FROM message WHERE stage <> '' GROUP BY route"""
 
 
-def _read_open_items(db: sqlite3.Connection) -> Counter[StoredPart]:
+def read_open_items(db: sqlite3.Connection) -> Counter[StoredPart]:
+    """Counts the waiting and held messages and deliveries of each route and target, also of a removed one."""
     counts = Counter[StoredPart]()
     for kind, name, count in db.execute(_OPEN_ITEMS):
         counts[kind, name] += count
-    return counts
-
-
-async def count_open_items(bus: Bus) -> Counter[StoredPart]:
-    """Counts the waiting and held messages and deliveries of each route and target, in all stores of this machine."""
-    counts = Counter[StoredPart]()
-    for store in find_stores(bus.cluster.workers.folder).values():
-        counts += await asyncio.to_thread(query_store, store, _read_open_items)
     return counts
 
 
@@ -51,15 +45,25 @@ def list_lone_parts(config: Config, other: Config) -> dict[StoredPart, str]:
     }
 
 
-async def require_empty_removed_rows(bus: Bus, config: Config, moved: Collection[str] = ()) -> None:
-    """Raises ConfigError if `config` lacks a running row with open items. Those of `moved` targets have a new place."""
-    removed = list_lone_parts(bus.config, config)
-    counts = await count_open_items(bus) if removed else Counter[StoredPart]()
-    hint = "fill in its column off instead. For a new name, write the former one into the column was"
-    problems = []
-    for (kind, stored), row in removed.items():
-        if counts[kind, stored] and not (kind == "target" and stored in moved):
-            items = counted(counts[kind, stored], "waiting or held item", "waiting or held items")
-            problems.append(Problem("E278", f'row "{row}" cannot be removed: its {kind} has {items}', hint))
-    if problems:
+async def require_empty_removed_rows(bus: Bus, config: Config, moved: Collection[str]) -> None:
+    """Raises ConfigError if `config` lacks a running row with open items on this machine, which applies it by itself.
+
+    The items of `moved` targets have a new place.
+    """
+    if not list_lone_parts(bus.config, config):
+        return
+    counts = Counter[StoredPart]()
+    for store in find_stores(bus.cluster.workers.folder).values():
+        counts += await asyncio.to_thread(query_store, store, read_open_items)
+    for target in moved:
+        del counts["target", target]
+    if problems := list(check_removed_rows(bus.config, config, counts)):
         raise ConfigError(problems)
+
+
+def check_removed_rows(running: Config, config: Config, counts: Counter[StoredPart]) -> Iterator[Problem]:
+    """Yields an error for each part of a removed row that has open items."""
+    for (kind, stored), row in list_lone_parts(running, config).items():
+        if count := counts[kind, stored]:
+            items = counted(count, "waiting or held item", "waiting or held items")
+            yield Problem("E278", f'row "{row}" cannot be removed: its {kind} has {items}', REMOVAL_HINT)

@@ -10,6 +10,7 @@ from msgspec import Struct
 from esb.config.model import Config
 from esb.config.specs.routes import RowSpec
 from esb.message.masking import Mask
+from esb.message.part_names import PartKind
 from esb.redaction import mask_login
 
 MAX_CELL_CHARS: Final = 60
@@ -51,15 +52,22 @@ class ChangedRow(Struct, frozen=True):
 
 
 def compare_template_rows(before: Config, after: Config) -> list[ChangedRow]:
-    """Returns the rows that differ. A row with a new name is paired with the row that its `was` names."""
+    """Returns the rows that differ. A row with a new name is paired with the row whose messages it gets."""
     left = dict(before.rows)
     pairs: list[tuple[RowSpec | None, RowSpec | None]] = []
     for name, row in after.rows.items():
-        old = left.pop(name if name in before.rows else row.was, None)
+        old = left.pop(name if name in before.rows else _find_former_name(row, before, after), None)
         if old is None or (old.name, _list_cells(old)) != (name, _list_cells(row)):
             pairs.append((old, row))
     pairs += [(row, None) for row in left.values()]
     return [ChangedRow(old, new, _find_address(before, old), _find_address(after, new)) for old, new in pairs]
+
+
+def _find_former_name(row: RowSpec, before: Config, after: Config) -> str:
+    """Returns the `was` of a row. One that takes a name back, as after an undo, gets the messages without it."""
+    kind: PartKind = "target" if "target" in row.kinds else "route"
+    former = row.was if row.was in before.rows else before.names.shown(kind, after.names.stored(kind, row.name))
+    return "" if former in after.rows else former
 
 
 def _list_cells(row: RowSpec) -> dict[str, Any]:

@@ -18,6 +18,7 @@ from esb.features.tables import (
     review,
     views,
 )
+from esb.features.tables.open_items import OPEN_ITEMS_PATH, read_open_items
 
 TABLES_ENDPOINTS: Final = (
     Endpoint(
@@ -241,6 +242,14 @@ TABLES_ENDPOINTS: Final = (
         handler=views.count_uses,
         is_slow=True,
         request=requests.UseRequest,
+    ),
+    Endpoint(
+        method="GET",
+        path=OPEN_ITEMS_PATH,
+        role="admin",
+        about="For workers and nodes: the numbers of waiting and held items",
+        handler=read_open_items,
+        is_internal=True,
     ),
     Endpoint(
         method="POST",

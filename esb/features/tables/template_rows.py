@@ -5,8 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator
 
-from esb.admin.changes.config_plan import count_waiting
-from esb.admin.changes.removed_rows import count_open_items, list_lone_parts, require_empty_removed_rows
+from esb.admin.changes.removed_rows import REMOVAL_HINT, check_removed_rows, list_lone_parts
 from esb.admin.changes.secret_addresses import record_addresses
 from esb.admin.changes.secret_trial import require_readable_secrets
 from esb.admin.changes.target_probe import probe_parts
@@ -15,8 +14,8 @@ from esb.config.model import Config
 from esb.config.specs.components import ComponentSpec
 from esb.config.tools.row_changes import compare_template_rows
 from esb.engine.bus import Bus
-from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import ConfigError, Problem, counted
+from esb.features.tables.open_items import count_open_items
 from esb.message.masking import Mask
 
 
@@ -28,9 +27,11 @@ async def require_safe_rows(bus: Bus, config: Config) -> None:
     running = bus.config
     if not config.row_templates:
         return
-    await require_empty_removed_rows(bus, config)
-    problems = list(_check_former_names(running, config))
-    counts = await count_open_items(bus)
+    counts, silent = await count_open_items(bus)
+    problems = [*check_removed_rows(running, config, counts), *_check_former_names(running, config)]
+    if silent and list_lone_parts(running, config):
+        message = f"no row can be removed while {' and '.join(silent)} cannot say which messages wait"
+        problems.append(Problem("E278", message, REMOVAL_HINT))
     for part, name in list_lone_parts(config, running).items():
         if counts[part]:
             problem = Problem("E278", f'a former {part[0]} "{name}" has left messages', "choose another name")
@@ -77,7 +78,7 @@ def _list_new_locations(running: Config, config: Config, row: str) -> list[str]:
 async def describe_rows(bus: Bus, config: Config) -> list[str]:
     """Returns one line for each changed row, such as "acme goes to X, was Y; 37 deliveries wait"."""
     running = bus.config
-    waiting = await asyncio.to_thread(count_waiting, list(find_stores(bus.cluster.workers.folder).values()))
+    counts, _ = await count_open_items(bus)
     owners = {(row.lookup, row.key): row.name for row in running.rows.values()}
     lines = []
     for change in compare_template_rows(running, config):
@@ -87,7 +88,7 @@ async def describe_rows(bus: Bus, config: Config) -> list[str]:
         owner = owners.get((last.lookup, last.key), first.name)
         if owner != first.name:
             texts.append(f"takes the key {last.key} from {owner}")
-        if count := waiting.get(running.names.stored("target", first.name)):
+        if count := counts["target", running.names.stored("target", first.name)]:
             texts.append(counted(count, "delivery waits", "deliveries wait"))
         locations = [] if change.after is None else _list_new_locations(running, config, change.name)
         if locations:

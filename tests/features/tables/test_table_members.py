@@ -90,6 +90,31 @@ async def test_nodes_get_a_change_at_once_or_when_they_are_back_but_keep_an_edit
         assert [item["reason"] for item in history] == ["Hof", "Ulm"]
 
 
+ROWS_CONFIG = """esb = 2
+bus.name = "{group}"
+defaults.owner = "ops"
+lookup.partners = {{ csv = "partners.csv", key = "name", templates = ["one"] }}
+template.one.route = {{ from.route = true, do = [{{ read = "json" }}, {{ write = "json" }}], to = ["erp"] }}
+target.erp.file = "out"
+"""
+
+
+async def test_a_row_is_not_removed_while_another_node_holds_its_message_or_is_away(broker, tmp_path):
+    for name in "ab":
+        (tmp_path / name).mkdir()
+        write_config(tmp_path / name, "", {"lookups/partners.csv": "name\nacme\nbolt\n"})
+    async with AsyncExitStack() as stack:
+        [one] = await group(stack, tmp_path, broker.url, "a", text=ROWS_CONFIG)
+        edited = await one.ask("/tables/edit", table="partners", edits=[{"op": "remove", "row": 1}])
+        review = partial(one.ask, f"/tables/review?draft={edited['draft']['id']}")
+        assert (await review())["errors"] == []
+        async with controlled(tmp_path, broker.url, ROWS_CONFIG, one.bus.config.bus.name, "b") as two:
+            await until(lambda: one.bus.cluster.membership.member_list.members)
+            await two.send("no JSON", "acme")
+            assert "its route has 1 waiting or held item" in str((await review())["errors"])
+        assert "while node b cannot say" in str((await review())["errors"])
+
+
 async def post(folder, path, status=200, **fields):
     client = WorkersClient({"bus": folder / "var/admin.sock"})
     found, response = await client.request_worker("bus", "POST", path, json.dumps(fields).encode())

@@ -10,6 +10,7 @@ from support.table_bus import open_table_bus
 from esb.admin.changes import target_probe
 from esb.admin.changes.applying import reload, roll_back
 from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.pause_table import read_pauses
 from esb.errors import ConfigError
 from esb.features.drafts.text.guard import guard_draft
 
@@ -49,7 +50,7 @@ async def send(tables, customer):
 
 
 async def let_wait(tables):
-    tables.harness.targets["acme"].answer("unavailable")
+    tables.harness.targets["acme"].answer("503")
     await send(tables, "ACME")
 
 
@@ -106,9 +107,14 @@ async def test_a_row_with_waiting_messages_is_renamed_or_switched_off_but_not_re
             await reload(tables.bus)
         (tmp_path / "lookups/partners.csv").write_text(ROWS)
         (tmp_path / "secrets/partners/apex@acme.example").write_text("the-secret-of-acme")
-        await approve(tables, await tables.draft("partners.csv", id="ACME", name="apex", was="acme", off="moves"))
+        done = await approve(
+            tables, await tables.draft("partners.csv", id="ACME", name="apex", was="acme", off="moves")
+        )
         assert tables.bus.config.names.stored("target", "apex") == "acme"
         assert (tables.bus.config.targets["acme"].off, logins) == ("moves", [])
+        undo = await tables.post("/undo", table="partners.csv", change=done["change"])
+        [line] = texts((await tables.get("/review", draft=undo["draft"]["id"]))["warnings"])
+        assert line.startswith("acme is renamed from apex")
 
 
 async def test_a_row_without_open_messages_is_removed(tmp_path, logins):
@@ -138,3 +144,23 @@ async def test_a_draft_of_the_configuration_cannot_change_what_future_rows_make(
             guard_draft(
                 tmp_path / "routes.toml", tables.bus.registry, {"routes.toml": CONFIG}, {"routes.toml": changed}
             )
+
+
+async def test_the_pause_of_a_row_follows_its_rename_at_a_start_an_approval_and_a_rollback(tmp_path, logins):
+    async def list_paused():
+        await tables.harness.settled()
+        assert not any(target.bodies for target in tables.harness.targets.values())
+        return [pause.name for pause in await tables.bus.store.query(read_pauses)]
+
+    async with open_partners(tmp_path) as tables:
+        await tables.bus.pauses.pause("connection", "acme", "a dispute", by="ada")
+        await send(tables, "ACME")
+    (tmp_path / "lookups/partners.csv").write_text(f"{HEADER}apex,web,ACME,acme.example,,acme\n")
+    for name in ("apex", "axis"):
+        (tmp_path / f"secrets/partners/{name}@acme.example").write_text("the-secret-of-acme")
+    async with open_partners(tmp_path) as tables:
+        assert await list_paused() == ["apex"]
+        await approve(tables, await tables.draft("partners.csv", id="ACME", name="axis", was="apex"))
+        assert await list_paused() == ["axis"]
+        await roll_back(tables.bus, "", OperatorAction(what="rollback", actor="ada", why="test"))
+        assert await list_paused() == ["apex"]
