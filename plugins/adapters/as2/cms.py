@@ -23,7 +23,7 @@ from cryptography.hazmat.primitives.padding import PKCS7
 from cryptography.hazmat.primitives.serialization import Encoding, pkcs7
 from esb_plugins.adapters.as2 import ber
 from esb_plugins.adapters.as2.keyring import Identity, Keyring
-from esb_plugins.adapters.as2.mime import Unreadable
+from esb_plugins.adapters.as2.mime import TooLarge, Unreadable
 
 HASHES: Final[dict[str, hashes.HashAlgorithm]] = {
     "sha1": hashes.SHA1(),
@@ -184,7 +184,7 @@ def _decompress(compressed: Any, max_bytes: int) -> bytes:
     except zlib.error as error:
         raise Unreadable("the compressed content is damaged") from error
     if len(content) > max_bytes:
-        raise Unreadable(f"the content is over the limit of {max_bytes} bytes (max_body)")
+        raise TooLarge
     if not decompressor.eof:
         raise Unreadable("the compressed content is cut off")
     return content

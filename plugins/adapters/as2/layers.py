@@ -9,7 +9,7 @@ from typing import Final
 
 from esb_plugins.adapters.as2 import cms
 from esb_plugins.adapters.as2.keyring import Identity, Keyring
-from esb_plugins.adapters.as2.mime import Entity, Unreadable, join_parts, with_crlf
+from esb_plugins.adapters.as2.mime import Entity, TooLarge, Unreadable, join_parts, with_crlf
 from msgspec import Struct
 
 MAX_LAYERS: Final = 3
@@ -73,7 +73,7 @@ def _cms_entity(kind: str, body: bytes) -> Entity:
 
 
 def open_layers(entity: Entity, keyring: Keyring, max_bytes: int) -> Opened:
-    """Takes off the layers. Raises Unreadable, also if the partner has not signed.
+    """Takes off the layers. Raises Unreadable, also if the partner has not signed, and TooLarge only if it has.
 
     What is within the signature is only decompressed or decrypted: a further signature belongs to the document.
     """
@@ -83,7 +83,12 @@ def open_layers(entity: Entity, keyring: Keyring, max_bytes: int) -> Opened:
         if entity.media_type == "multipart/signed" and signed is None:
             entity, signed = _open_signature(entity, keyring)
         elif entity.media_type in _CMS_TYPES:
-            content, is_encrypted = cms.open_layer(entity.decode(), keyring, max_bytes)
+            try:
+                content, is_encrypted = cms.open_layer(entity.decode(), keyring, max_bytes)
+            except TooLarge as error:
+                if signed is None:
+                    raise Unreadable(str(error)) from error
+                raise
             was_encrypted = was_encrypted or is_encrypted
             entity = Entity.parse(content)
     if signed is None:

@@ -22,6 +22,13 @@ class Unreadable(Exception):
     """A message or a receipt is damaged, or is not secured as agreed."""
 
 
+class TooLarge(Unreadable):
+    """A document is over the limit."""
+
+    def __init__(self) -> None:
+        super().__init__("the document is over the limit (max_body)")
+
+
 class Entity(NamedTuple):
     """The headers of a MIME entity, and its body in the transfer encoding."""
 

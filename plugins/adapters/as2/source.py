@@ -15,7 +15,7 @@ from esb_plugins.adapters.as2.endpoint import Endpoint, add_partner
 from esb_plugins.adapters.as2.keyring import Keyring, read_keyring
 from esb_plugins.adapters.as2.late_receipts import record_receipt
 from esb_plugins.adapters.as2.layers import Opened, Signed
-from esb_plugins.adapters.as2.mime import Entity, Unreadable
+from esb_plugins.adapters.as2.mime import Entity, TooLarge, Unreadable
 from esb_plugins.adapters.as2.options import As2Source, check_source
 from esb_plugins.adapters.as2.receipt_queue import ReceiptQueue, check_receipt_url
 from esb_plugins.adapters.http.serving.body import BodyLimits, read_whole_body
@@ -100,6 +100,8 @@ class As2Receiver:
 
     def _describe_refusal(self, verified: Opened | None, error: Unreadable) -> tuple[str, str]:
         """Returns the disposition and the words for the sender. Only the partner learns the cause."""
+        if isinstance(error, TooLarge):
+            return mdn.NOT_PROCESSED, str(error)
         if verified is None:
             return mdn.NOT_AUTHENTIC, _UNVERIFIED
         lacks_encryption = self._options.encrypt and not verified.was_encrypted
@@ -131,7 +133,10 @@ class As2Receiver:
             raise Unreadable("it is not encrypted, and the source does not have encrypt = false")
         if opened.document.media_type == "multipart/related":
             raise Unreadable("several attachments in one message are not supported")
-        return opened.document.decode()
+        body = opened.document.decode()
+        if len(body) > self._options.max_body:
+            raise TooLarge
+        return body
 
     def _incoming(self, body: bytes, document: Entity, headers: Mapping[str, str], address: str) -> Incoming:
         """Makes the message. An invalid one is quarantined, because a receipt only says that it has arrived."""
@@ -177,7 +182,8 @@ class As2Receiver:
         report = mdn.write_report(self._options.us, headers, disposition, text, signed=None)
         signed_report = await self._context.thread(layers.sign, report, keyring.ours[0])
         reads_response = "disposition-notification-to" in headers and "receipt-delivery-option" not in headers
-        return _to_response(200 if reads_response else 403, self._address(signed_report, report, headers))
+        status = 400 if disposition == mdn.NOT_PROCESSED else 403  # 403 would stop the partner's other documents too
+        return _to_response(200 if reads_response else status, self._address(signed_report, report, headers))
 
     def _address(self, signed: Signed, report: Entity, request: Mapping[str, str]) -> Entity:
         """Returns a receipt with its AS2 headers. It has its signature if the request asks for one."""

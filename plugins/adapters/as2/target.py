@@ -61,6 +61,7 @@ class As2Sender:
             awaited = await context.thread(late_receipts.list_awaited, options, message_id, signed)
             async with context.awaiting(delivery, awaited, RECEIPT_WAIT_S):
                 response = await self._post(request, delivery, started)
+                await context.thread(_check_early_refusal, response, keyring)
             return Receipt(note=f"{response.status}, <{message_id}> waits for its receipt")
         response = await self._post(request, delivery, started)
         receipt, mdn = await context.thread(_open_receipt, response, keyring)
@@ -138,6 +139,14 @@ def _open_receipt(response: Response, keyring: Keyring) -> tuple[Opened, Mdn]:
             if not unsigned.is_processed:
                 raise _refusal(unsigned) from error
         raise MaybeSent(f"the response is no verified receipt: {error}", code="D803", is_answered=True) from error
+
+
+def _check_early_refusal(response: Response, keyring: Keyring) -> None:
+    """Raises DeliveryError for a refusal in the response, after which no late receipt will come."""
+    with suppress(MaybeSent):  # the response usually has no receipt
+        _, mdn = _open_receipt(response, keyring)
+        if not mdn.is_processed:
+            raise _refusal(mdn)
 
 
 def _check_receipt(mdn: Mdn, message_id: str, signed: Signed) -> None:

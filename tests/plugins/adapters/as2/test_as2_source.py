@@ -100,7 +100,7 @@ async def test_each_failure_before_the_signature_gets_the_same_error_and_stores_
         "for another certificate than ours": secured(recipient="OLD"),
         "it is not signed": layers.encrypt(document(), keyring()),
         "CMS structure is damaged": _changed(secured(), -17),
-        "over the limit": signed(layers.compress(document(bytes(300_000)))),
+        "over the limit": layers.compress(signed(document(bytes(300_000)))),
         "cut off": Entity(plain.headers, plain.body[:-50]),
     }
     async with as2_partner('max_body = "100kB"') as partner:
@@ -128,6 +128,18 @@ async def test_a_request_that_cannot_be_the_partners_gets_a_status_and_stores_no
         assert not await partner.stored()
         assert not partner.requests
     assert statuses == [403, 400, 400, 403, 413]
+
+
+async def test_a_signed_document_over_the_limit_is_refused_as_such_and_not_as_a_wrong_login():
+    packed = layers.encrypt(signed(layers.compress(document(bytes(300_000)))), keyring())
+    async with as2_partner('max_body = "1kB"') as partner:
+        for message in (secured(bytes(1001)), packed):
+            receipt = await partner.send(message)
+            assert (receipt.disposition, "max_body" in receipt.text) == (mdn.NOT_PROCESSED, True)
+            assert (await partner.post(message, receipt_delivery_option=partner.url))[0] == 400
+        for body in (bytes(1000), b""):
+            assert (await partner.send(secured(body))).is_processed
+        assert await partner.received() == [bytes(1000), b""]
 
 
 async def test_a_removed_partner_is_unknown_and_the_others_go_on():

@@ -75,6 +75,14 @@ async def test_a_target_that_is_not_safe_to_repeat_parks_after_a_lost_receipt():
         assert (await partner.delivery(await partner.deliver())).state == "parked"
 
 
+@pytest.mark.parametrize("signer", ["BOLT", ""])
+async def test_a_refusal_in_the_response_counts_also_when_a_late_receipt_was_asked_for(signer):
+    async with as2_partner('mdn = "async"') as partner:
+        partner.respond = partial(receipt, disposition=mdn.NOT_PROCESSED, signer=signer)
+        assert (await partner.delivery(await partner.deliver())).state == "dead"
+        assert await partner.waits() == []
+
+
 LATE = {
     "processed": (receipt, 200, []),
     "another digest": (_with_sha512, 200, []),
