@@ -30,6 +30,8 @@ class ConnectionStatus(TypedDict):
     routes: list[str]
     notifies: NotRequired[bool]
     """A `[notify.NAME]` uses it."""
+    is_row: NotRequired[bool]
+    """A row of a lookup makes it, and perhaps a route and a target with its name."""
     paused: NotRequired[str]
     paused_until: NotRequired[Latest[str | None]]
     last_success: NotRequired[Latest[str | None]]
@@ -133,6 +135,7 @@ def _describe_connections(config: Config) -> list[ConnectionStatus]:
             "parts": [part for place, part in parts.items() if place in spec.uses],
             "routes": [route for route, places in used.items() if any(use[:2] in places for use in spec.uses)],
             "notifies": any(use[0] == "notify" for use in spec.uses),
+            "is_row": name in config.rows,
         }
         for name, spec in config.connections.items()
     ]

@@ -47,7 +47,10 @@ async def show_connection(page_request: PageRequest) -> web.Response:
     connections = {item["name"]: item for item in overview.status["named_connections"]}
     connection = connections[check_name("connection", page_request.request.match_info["name"], connections)]
     parts = set(connection["parts"])
-    readers = {route_of_source(part, connection["routes"]) for part in parts if part.startswith("route.")}
+    if connection.get("is_row"):  # its parts may be off, and its route may listen for the partner's requests
+        parts |= {f"route.{connection['name']}", f"target.{connection['name']}"}
+    route_names = {row.name for row in overview.routes}
+    readers = {route_of_source(part, route_names) for part in parts if part.startswith("route.")}
     targets = [row for row in overview.targets if f"target.{row.name}" in parts]
     own = {f"connection.{connection['name']}", *parts}
     return page_request.render(

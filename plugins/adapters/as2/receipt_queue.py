@@ -78,11 +78,9 @@ class ReceiptQueue:
         return file
 
     async def run(self) -> None:
-        """Sends the receipts until cancelled, beginning with those of an earlier run."""
-        context = self._context
-        if not context.is_spare_worker:
-            left = await context.thread(lambda: list(self._folder.glob("*.receipt")))
-            self._waiting += [file for file in left if file not in self._waiting]
+        """Sends the receipts until cancelled, beginning with those of an earlier run, of whichever worker."""
+        left = await self._context.thread(lambda: list(self._folder.glob("*.receipt")))
+        self._waiting += [file for file in left if file not in self._waiting]
         while True:
             await self._send_until_empty()
             await self._has_new.wait()

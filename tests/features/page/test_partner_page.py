@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import re
+
 from support.as2_bus import HEAD, key_files, partner_text
 from support.page_bus import open_page_bus
+from support.partner_rows import CONFIG, FILES, ROWS
+from support.users import USERS
 
 from esb import Awaited
 from esb.features.counters.awaited import Sending
@@ -28,3 +32,12 @@ async def test_a_partner_has_its_traffic_acknowledgements_held_items_and_certifi
         assert wanted in page
     for other in ("from_next", 'id="target-next"', "&lt;next&gt;", "NEXT"):
         assert other not in page
+
+
+async def test_the_page_of_a_row_has_its_route_and_target_also_if_they_are_off_or_do_not_use_the_connection(tmp_path):
+    files = {**FILES, "lookups/partners.csv": ROWS.replace("bolt.example,,", "bolt.example,contract ended,").encode()}
+    without_users = re.sub(r"(admin|editors|approvers) = .*", "", CONFIG.partition(USERS)[0])
+    async with open_page_bus(tmp_path, without_users, files) as bus:
+        page = await bus.text("/ui/connections/bolt")
+    assert 'id="route-bolt"' in page
+    assert 'id="target-bolt"' in page

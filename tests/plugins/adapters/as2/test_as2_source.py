@@ -14,6 +14,7 @@ from support.as2_bus import certificate_of, key_files
 from support.as2_partner import ORDER, as2_partner, document, keyring, secured, signed
 from support.waiting import until
 
+from esb.engine.ingress import source_runner
 from esb.engine.store.journeys import read_journey
 from esb.features.alerts.figures import read_certificates
 
@@ -149,10 +150,12 @@ async def test_a_removed_partner_is_unknown_and_the_others_go_on():
         assert (await partner.send(secured())).is_processed
 
 
-async def test_a_late_receipt_follows_the_response_in_a_request_of_its_own():
+async def test_a_late_receipt_follows_the_response_also_from_a_further_worker_that_starts_again(monkeypatch):
+    monkeypatch.setattr(source_runner, "is_spare_worker", lambda worker, spec: True)
     async with as2_partner() as partner:
         status, response = await partner.post(secured(), receipt_delivery_option=partner.url)
         assert (status, response.body) == (200, b"")
+        await partner.harness.apply_config(partner.text.replace('us = "MILL"', 'us = "MILL"\nlegacy = true'))
 
         async def has_come():
             await partner.harness.advance(1)
