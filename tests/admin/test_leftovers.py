@@ -70,10 +70,6 @@ from = {{ memory = "orders" }}
 keys = {{ order = "{{body.no}}" }}
 do = [{{ read = "json" }}, {{ set = {{ "body.plant" = 'lookup("plants", body.code)' }} }}]
 to = ["erp"]
-[template.partner]
-route.from = {{ memory = "partner" }}
-route.do = [{{ read = "json" }}]
-route.to = ["erp"]
 {SECTIONS["ada"]}"""
 FILES = {"lookups/plants.csv": b"code,plant\nB,Bonn\n"}
 ONLY_IN_STEPS = {("POST", "/rollback"), ("POST", "/tables/apply"), ("GET", "/plan")}
@@ -195,8 +191,6 @@ class Administrator:
             await self.post(path, **work)
         saved = await self.post("/workbench/save", versions=opened["versions"], **work)
         await self.post("/drafts/discard", draft=saved["draft"], revision=saved["revision"])
-        submitted = await self.post("/drafts/submit", template="partner", route=self.new_name())
-        await self.post("/drafts/reject", draft=submitted["draft"], revision=submitted["revision"])
         draft = await self.save_draft(self.new_text())
         await self.get("/drafts/show", draft=draft["draft"])
         await self.post("/drafts/playground", route="orders", body=encode(no=1, code="B"), draft=draft["draft"])
@@ -247,7 +241,7 @@ class Administrator:
         text = await self.save_draft(self.new_text())
         values = {
             "id": [dead], "ids": [dead], "kind": ["dead"], "route": ["orders"], "target": ["erp"], "name": ["orders"],
-            "template": ["partner"], "scope": ["route"], "table": ["plants.csv"], "change": [change],
+            "scope": ["route"], "table": ["plants.csv"], "change": [change],
             "draft": [row["draft"], text["draft"]], "revision": [text["revision"]], "body": [encode(no=1, code="B")],
             "given": ["{}"], "expect": ["{}"], "place": [str(self.bus.bus.config.folder / self.new_name())],
         }  # fmt: skip

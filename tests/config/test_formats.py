@@ -45,9 +45,9 @@ def test_the_name_of_an_editor_may_have_capitals(tmp_path: Path) -> None:
     text = (
         'esb = 2\n[auth.corp]\nldap = "ldaps://dc.example.org"\nbase = "DC=example,DC=org"\n'
         '[group.sales]\nname = "CN=Sales,DC=example,DC=org"\n'
-        '[template.partner]\nroute = {}\neditors = ["Ann@corp"]\n'
+        '[lookup.plants]\ncsv = "plants.csv"\nkey = "code"\neditors = ["Ann@corp"]\n'
     )
-    _, problems = load_with_problems(write_config(tmp_path, text, {}), REGISTRY, {})
+    _, problems = load_with_problems(write_config(tmp_path, text, {"lookups/plants.csv": "code\nHH\n"}), REGISTRY, {})
     assert [problem.code for problem in problems if problem.code.startswith(("E", "W65"))] == []
 
 

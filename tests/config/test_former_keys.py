@@ -61,6 +61,32 @@ def test_a_stored_configuration_keeps_the_meaning_of_the_former_spelling(tmp_pat
     assert RENAMED[name].has_meaning(stored)
 
 
+FORM = """[notify.ben]
+webhook = "https://chat.example.org/ben"
+owners = ["ben"]
+[template.partner]
+editors = ["ann"]
+approvers = ["ben"]
+params.name = {}
+route = { from = { memory = "${name}" }, to = ["erp"] }
+[route.acme]
+template = "partner"
+with = { name = "acme" }
+"""
+
+
+def test_the_form_of_a_template_is_refused_with_the_advice_to_use_rows() -> None:
+    hints = [problem.hint for problem in found(BEGIN + FORM) if problem.code == "E110"]
+    assert ['move it to a [lookup.NAME] with templates = ["partner"]' in hint for hint in hints] == [True, True]
+
+
+def test_a_stored_configuration_with_a_form_keeps_its_routes(tmp_path: Path) -> None:
+    snapshot = ConfigSnapshot(texts={"routes.toml": BEGIN + FORM}, folder=tmp_path)
+    stored = load_earlier(tmp_path / "routes.toml", registry(), snapshot)
+    assert stored.errors == ()
+    assert [to.target for to in stored.routes["acme"].to] == ["erp"]
+
+
 def test_a_stored_waiver_without_a_doubt_still_accepts_each_guess_at_its_place(tmp_path: Path) -> None:
     text = BEGIN + '[[waive]]\ncode = "W481"\nat = "route.r"\nreason = "meant"\nuntil = 2999-01-01'
     assert "E251" in [problem.code for problem in found(text)]

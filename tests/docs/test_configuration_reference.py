@@ -141,7 +141,6 @@ BESIDE = {
         for section, options in (
             ("lookup", 'csv = "products.csv"\nkey = "sku"'),
             ("decision", 'csv = "terms.csv"\nwhen.country = "body.country"'),
-            ("template", "route = {{}}"),
         )
     },
     "decision csv": "[decision.x]\nwhen = {{ country = 'body.country' }}\n{line}",

@@ -27,7 +27,7 @@ from esb.plugin.registry import load_plugins
 PAGES = ROOT / "docs" / "reference" / "errors"
 CODE = re.compile(r'"([AEMDSCW]\d{3})"')
 SHOWN = re.compile(r"(Wrong|Right):\n\n```toml\n(.*?)```", re.DOTALL)
-FILE = re.compile(r"`(contracts/\S+)`:\n\n```json\n(.*?)```", re.DOTALL)
+FILE = re.compile(r"`((?:contracts|lookups)/\S+)`:\n\n```(?:json|csv)\n(.*?)```", re.DOTALL)
 TABLES = [
     (page.stem, word, block) for page in sorted(PAGES.glob("*.md")) for word, block in SHOWN.findall(page.read_text())
 ]

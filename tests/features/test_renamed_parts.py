@@ -2,14 +2,12 @@
 
 import json
 import re
-from functools import partial
 
 import pytest
 from support import draft_config
 from support.bus_process import BusProcess, typed
 from support.otlp_receiver import receiving
 from support.table_bus import CONFIG, FILES, open_table_bus
-from support.users import bearer
 from support.waiting import until
 
 from esb.config.rules import check_rules
@@ -83,28 +81,9 @@ async def test_a_routing_table_keeps_its_uses_and_is_edited_with_the_new_names(t
         assert (await tables.act("/apply", draft))["state"] == "applied"
 
 
-async def test_forms_and_house_rules_know_the_new_names(tmp_path):
+async def test_house_rules_know_the_new_names(tmp_path):
     async with open_table_bus(tmp_path, draft_config.CONFIG) as tables:
         await apply_renames(tables)
-
-        async def submit(route):
-            form = {"template": "partner", "route": route, "fields": {"partner": "acme", "target": "sap"}}
-            return await (await tables.client.post("/drafts/submit", json=form, headers=bearer("erika"))).text()
-
-        assert "exists already" in await submit("sales")
-        assert "C951" not in await submit("orders")
-        listed = await (await tables.client.get("/drafts", headers=bearer("erika"))).json()
-        assert [draft["route"] for draft in listed["drafts"]] == ["orders"]
         (tmp_path / "policy.toml").write_text("[rule.names]\nabout = 'x'\ncheck = 'route.name != \"sales\"'")
         [breach] = check_rules(tables.bus.config, tables.bus.clock.now()).errors
         assert "sales" in breach.message
-
-
-async def test_only_an_admin_can_give_a_draft_the_memory_of_another_route(tmp_path):
-    async with open_table_bus(tmp_path, draft_config.CONFIG) as tables:
-        post = partial(tables.client.post, headers=bearer("erika"))
-        form = {"template": "partner", "route": "mine"}
-        for fields in ({"partner": "acme", "was": "orders"}, {"partner": 'acme"\nwas = "orders'}):
-            assert "C951" in await (await post("/drafts/submit", json={**form, "fields": fields})).text()
-        edit = {"draft": "0" * 12, "revision": 1, "text": rename(draft_config.CONFIG)}
-        assert (await post("/drafts/save", json=edit)).status == 403

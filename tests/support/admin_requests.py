@@ -44,7 +44,7 @@ async def prepare_values(bus: TableBus, token: str) -> dict[str, list[Any]]:
     message = {"who": token, "patient": "ann", "code": "S", "no": 1}
     return {
         "id": [*ids, *dead], "ids": [dead], "kind": ["dead", "quarantine"], "route": routes, "target": ["erp"],
-        "name": ["orders", "cases", "terms"], "template": ["partner"], "scope": ["route"], "table": ["plants.csv", "wards.csv", "terms.csv", "partners.csv"],
+        "name": ["orders", "cases", "terms"], "scope": ["route"], "table": ["plants.csv", "wards.csv", "terms.csv", "partners.csv"],
         "draft": [(await bus.draft("plants.csv", code="B", plant="Bern"))["id"], text["draft"]], "revision": [1],
         "change": [changes[0]["id"]], "body": [encode(**message)], "given": ["{}"],
         "expect": ["{}"], "place": [str(bus.bus.config.folder / "copy")],
@@ -62,7 +62,7 @@ def list_requests(bus: TableBus, values: Mapping[str, Sequence[Any]]) -> Iterato
         if (method, path) == ("POST", "/ui/playground"):
             wanted = ["route", "body"]
         chosen = {name: values.get(name, ["x"]) for name in (*names, *wanted)}
-        for word, kind in (("/tables/", "table"), ("target", "target"), ("/drafts/new/", "template")):
+        for word, kind in (("/tables/", "table"), ("target", "target")):
             chosen |= {"name": values[kind]} if word in path and "name" in chosen else {}
         chosen |= {"id": values["draft"]} if "/drafts/" in path and "id" in chosen else {}
         chosen |= (

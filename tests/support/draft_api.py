@@ -27,13 +27,8 @@ class Api:
         text = (await self("show", **draft))["text"]
         return seen(await self("save", **draft, text=text.replace(old, new, 1)))
 
-    async def submit(self, user: str = "erika", status: int = 200, **more: Any) -> Any:
-        return await self(
-            "submit", user, status, **{"template": "partner", "route": "acme", "fields": {"partner": "acme"}, **more}
-        )
-
-    async def planned(self, draft: dict[str, Any], user: str = "ada") -> dict[str, Any]:
-        return {**draft, "plan": (await self("plan", user, **draft))["hash"]}
+    async def planned(self, draft: dict[str, Any]) -> dict[str, Any]:
+        return {**draft, "plan": (await self("plan", **draft))["hash"]}
 
     async def roll_back(self) -> None:
         await self("/rollback")

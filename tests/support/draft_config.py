@@ -20,8 +20,6 @@ to = ["erp"]
 
 [template.partner]
 about = "The orders of a partner"
-editors = ["erika", "olga"]
-approvers = ["olga"]
 params.partner = { about = "the partner's short name" }
 params.least = { default = "0", about = "the smallest total" }
 params.target = { type = "target", default = "erp" }
@@ -29,4 +27,4 @@ route.from = { file = "partners/${partner}" }
 route.do = [{ read = "json" }, { keep = 'body.by == "${partner}" && body.total > ${least}', reason = "other" }]
 route.to = ["${target}"]
 """
-CONFIG = ROUTES + USERS + "".join(user_section(name, "editor") for name in ("erika", "olga", "emil"))
+CONFIG = ROUTES + USERS + user_section("erika", "editor")

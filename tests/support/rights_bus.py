@@ -104,11 +104,6 @@ to = ["bank"]
 from = { memory = "cases" }
 do = [{ read = "json" }]
 cases = { table = "partners.csv", on = "body.patient", editors = ["edda", "emil", "abe"] }
-[template.partner]
-editors = ["edda"]
-params.name = {}
-route.from = { memory = "${name}" }
-route.to = ["bank"]
 """ + "".join(section for section, _ in USERS.values())
 FILES = {
     "field-key": b"a-key-that-only-this-test-ever-uses-0123",

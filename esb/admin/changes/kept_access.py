@@ -315,7 +315,7 @@ class _AccessMerge:
         known = {key: [name for name in names if is_person(str(name), self.values)] for key, names in listed.items()}
         if listed.get("approvers") and not known["approvers"]:
             known = {}
-        if place[:-1] in (("template",), ("lookup",), ("decision",)) or place[-1] in ("cases", "except"):
+        if place[:-1] in (("lookup",), ("decision",)) or place[-1] in ("cases", "except"):
             for key in _PEOPLE_KEYS:
                 self._keep(section, (*place, key), known.get(key))
 

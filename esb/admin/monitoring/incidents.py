@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from esb.admin.messages.waiting_reasons import HaltJson
     from esb.admin.monitoring.bus_status import BusStatus, HeldCounts, ShownProblem
     from esb.admin.monitoring.connections import ConnectionStatus
-    from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
+    from esb.admin.monitoring.part_status import TargetStatus
     from esb.admin.serializers import ProblemJson
 
 
@@ -66,11 +66,6 @@ class Incident(Struct, frozen=True):
     summary: str = ""
     """The reason without the advice that has commands; "" if it has no such advice."""
     position_key: str = ""
-
-    def concerns(self, route: RouteStatus) -> bool:
-        """Whether it is about this route, one of its sources, or a target that it sends to."""
-        kind, _, name = self.component.partition(".")
-        return name in route.get("to", ()) if kind == "target" else bool(name.partition(".")[0] == route["name"])
 
 
 def find_incidents(status: BusStatus) -> list[Incident]:

@@ -76,7 +76,7 @@ def read_channels(found: Sections, secrets: Mapping[str, str], diagnostics: Diag
     return channels
 
 
-def check_alerts(config: Config, diagnostics: Diagnostics) -> None:
+def check_alerts(config: Config, diagnostics: Diagnostics, *, is_stored: bool) -> None:
     """Reports conflicts with the rest of the configuration: names, owners, files and the address of the page."""
     for alert in config.alerts.values():
         mistakes = [*_unknown_names(alert.spec, config), *_owners_without_address(alert.spec, config)]
@@ -86,10 +86,10 @@ def check_alerts(config: Config, diagnostics: Diagnostics) -> None:
     owners |= {item.owner for item in config.targets.values()}
     uses = () if diagnostics.errors else find_table_uses(config)
     approvers = [name for use in uses for name in use.options.get("approvers", ())]
-    approvers += [name for template in config.templates.values() for name in template.approvers]
     owners |= {without_provider(name, config) for name in listed_names(config, approvers)}
     for name, channel in config.channels.items():
-        _report(("notify", name), _unknown(channel.owners, owners, ("owners",), "owner"), diagnostics)
+        if not is_stored:  # a stored one may name the approver of a template's form
+            _report(("notify", name), _unknown(channel.owners, owners, ("owners",), "owner"), diagnostics)
         if channel.ca is not None and not (config.folder / channel.ca).is_file():
             message = f'notify "{name}": file not found: "{channel.ca}"'
             diagnostics.warn(("notify", name, "ca"), "W720", message, "create it, or leave ca out")

@@ -237,8 +237,6 @@ class TemplateSpec(Struct, frozen=True, forbid_unknown_fields=True):
     params: Mapping[str, TemplateParameter] = {}
     about: str = ""
     test: Mapping[str, Any] = {}
-    editors: tuple[str, ...] = ()
-    approvers: tuple[str, ...] = ()
 
     @property
     def parts(self) -> dict[str, Mapping[str, Any]]:

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from esb.config.sections.files.former_keys import find_present_key
+from esb.config.sections.files.former_keys import FORM_KEYS, find_present_key
 from esb.config.specs.bus import BusSettings, Listener
 from esb.config.specs.components import Place
 from esb.config.specs.routes import Defaults
@@ -202,6 +202,11 @@ def _suggest_other_section(place: Place, key: str) -> str:
         )
     if not place or len(place) != (1 if place[0] in MAIN_FILE_ONLY else 2):
         return ""
+    if place[0] == "template" and key in FORM_KEYS:
+        return (
+            f'move it to a [lookup.NAME] with templates = ["{place[1]}"], where an editor adds a row for each new '
+            "route (esb docs templates). Existing routes stay as they are"
+        )
     if place[0] == "route" and key in SOURCE - {"name"}:
         return f"it belongs to a source: from = {{ ..., {key} = ... }}"
     if place[0] == "route" and key in TARGET:

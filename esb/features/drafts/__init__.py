@@ -1,4 +1,4 @@
-"""Drafts of the configuration: the edited text of a file, or a new route from the form of a template.
+"""Drafts of the configuration: the edited text of a file, which an admin checks, plans and applies.
 
 Read `draft.py` first, then `editing.py`, `checking.py` and `applying.py`. The package `text` limits what a draft may
 contain, and `deployments.py` notices a deployment that overwrites applied drafts.

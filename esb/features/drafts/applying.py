@@ -20,8 +20,7 @@ from esb.admin.changes.secret_trial import require_readable_secrets
 from esb.admin.changes.target_probe import probe_new_targets
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints.endpoint import Post
-from esb.admin.monitoring.audit import name_both
-from esb.admin.request_parsing import BadRequest, DraftOutdated, Forbidden
+from esb.admin.request_parsing import BadRequest, DraftOutdated
 from esb.admin.request_types import ApplyRequest
 from esb.admin.serializers import TargetWaiting
 from esb.admin.store.config_history import actual_plan, requested_plan, save_intent, stored_moves
@@ -32,10 +31,9 @@ from esb.features.drafts.applied_edits import AppliedEdits, add_applied, read_mo
 from esb.features.drafts.checking import check_draft, is_writable
 from esb.features.drafts.deployments import notice_deployment
 from esb.features.drafts.disk_state import DiskState, read_disk_state, restore_files
-from esb.features.drafts.draft import ConfigDraft, actor_of, finish_draft, is_admin, read_draft, save_draft
+from esb.features.drafts.draft import actor_of, finish_draft, read_draft, save_draft
 from esb.features.drafts.new_files import make_folders, remove_files, replace_text, select_missing, write_with_files
 from esb.features.drafts.requests import DraftApplyRequest, DraftRequest
-from esb.features.drafts.viewing import require_approver
 
 APPLY_PATH: Final = "/drafts/apply"
 WRITE_PATH: Final = "/drafts/write"
@@ -57,10 +55,7 @@ async def write_draft(control: ControlBus, request: DraftApplyRequest) -> ApplyR
     """
     bus = control.require_bus()
     draft = await read_draft(control, request)
-    await require_approver(control, draft, request)
     await notice_deployment(bus)
-    if draft.rejection:
-        raise DraftOutdated("the submission was rejected. Its author can correct it and send it again")
     action = _parse_action(request)
     moved = request.get("moved", {})
     checked = await check_draft(bus, draft)
@@ -79,11 +74,11 @@ async def write_draft(control: ControlBus, request: DraftApplyRequest) -> ApplyR
     if request.get("probe"):
         await probe_new_targets(bus, config, bus.registry)
     reason = "; ".join(filter(None, (f"{draft.title} by {draft.author}", draft.reason, action.why)))
-    approver, action = action.actor, replace(action, actor=_name_actors(draft, action), why=reason)
+    action = replace(action, why=reason)
     written = replace(draft, base=base, written=text, written_revision=draft.revision + 1)
     created = select_missing(bus.config.folder, draft.files)
-    await save_draft(control, replace(written, created=created, action=action, approver=approver))
-    # A start or a watcher that applies the file does not know who approved it.
+    await save_draft(control, replace(written, created=created, action=action))
+    # A start or a watcher that applies the file does not know who asked for it.
     await control.record_action(replace(action, what="draft write"), f"{draft.id} {draft.title}")
     await control.access.commit(partial(save_intent, plan=actual_plan(bus.config, config, moved), act=action))
     await _restore(control, checked.disk)
@@ -123,17 +118,9 @@ async def _note_own_write(control: ControlBus, file: str, text: str) -> None:
     await control.access.commit(partial(add_applied, edits=unchanged))
 
 
-def _name_actors(draft: ConfigDraft, action: OperatorAction) -> str:
-    """Returns the actor for the journal: author and approver for an approved form, else the caller alone."""
-    is_approved = draft.template and draft.author != action.actor and action.what != BREAK_GLASS
-    return name_both([draft.author], action.actor) if is_approved else action.actor
-
-
 def _parse_action(request: DraftApplyRequest) -> OperatorAction:
     is_forced = request.get("break_glass")
     reason = request.get("reason", "").strip()
-    if (is_forced or request.get("moved")) and not is_admin(request):
-        raise Forbidden("only an admin applies without signatures, or moves deliveries")
     if is_forced and not reason:
         raise BadRequest("break_glass needs a reason")
     return OperatorAction(what=BREAK_GLASS if is_forced else "apply", actor=actor_of(request), why=reason)

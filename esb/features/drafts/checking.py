@@ -28,11 +28,9 @@ from esb.features.drafts.draft import ConfigDraft
 from esb.features.drafts.new_files import find_taken, select_lookups
 from esb.features.drafts.text.guard import guard_draft
 from esb.features.drafts.text.hidden_texts import HiddenTexts, WrittenValue
-from esb.features.drafts.text.template_form import write_form_route
 from esb.plugin.registry import is_unchanged
 
 _CONSTANT: Final = re.compile(r"""\s*("([^"\\]|\\.)+"|'([^'\\]|\\.)+')\s*""")
-_TEMPLATE_PLACE: Final = re.compile(r" \((?:goes into|used in) [^()\n]{1,1000}:\d+\)")
 _USER_ONLY: Final = re.compile(r"^((?:postgres(?:ql)?|mariadb|mysql|sftp|ftps?)://)[\w.-]+@")
 """A user without a password. With other schemes, such as https, that name may be a token."""
 _FIELD_PATH: Final = re.compile(r"body(\.\w+|\[[^\]]*\])+")
@@ -105,7 +103,7 @@ async def check_draft(bus: Bus, draft: ConfigDraft) -> CheckedDraft:
     def hide(text: str) -> str:
         for item in hidden:
             text = item.hide_in(text)
-        return mask.text(_without_places(text, bus.config.folder) if draft.template else text)
+        return mask.text(text)
 
     shown = [
         replace(
@@ -119,22 +117,20 @@ async def check_draft(bus: Bus, draft: ConfigDraft) -> CheckedDraft:
     return CheckedDraft(disk, config, shown)
 
 
-def _without_places(text: str, folder: Path) -> str:
-    """Removes the server's paths and line numbers from a message, because the user of a form knows neither."""
-    return _TEMPLATE_PLACE.sub("", text).replace(f"{folder.absolute()}{os.sep}", "")
-
-
 def _load(bus: Bus, draft: ConfigDraft, disk: DiskState) -> tuple[Config, list[Problem]]:
     """Checks that a draft names nothing forbidden, loads the configuration with it, and returns that with its warnings.
     Raises ConfigError.
     """
+    if draft.template:
+        hint = "add a row to a lookup with this template, or write the route into a file. Then discard this draft"
+        raise ConfigError(Problem(DraftOutdated.code, "a request from the form of a template cannot be applied", hint))
     file = bus.config.file
     registry = bus.registry
     if not is_unchanged(registry, plugins_folder(file)):
         raise ConfigError(Problem(DraftOutdated.code, "the plugins on disk have changed", "apply them first"))
     if conflicts := list(_find_conflicts(draft, disk)):
         raise ConfigError(conflicts)
-    texts = {**disk.texts, draft.file: _build_text(bus, draft)}
+    texts = {**disk.texts, draft.file: find_hidden(bus, draft.file, draft.base).restore(draft.text)}
     guard_draft(file, registry, disk.texts, texts)
     if taken := find_taken(bus.config.folder, draft.files):
         raise ConfigError(Problem(DraftOutdated.code, f"{taken[0]} has been created on disk since the draft began"))
@@ -154,24 +150,13 @@ def _find_conflicts(draft: ConfigDraft, disk: DiskState) -> Iterator[Problem]:
     for name in disk.edited:
         if name in disk.edited_later:
             yield Problem(DraftOutdated.code, disk.superseded.describe_later_edit(name), hint)
-        elif draft.template or name != draft.file:
+        elif name != draft.file:
             yield Problem(DraftOutdated.code, f"a change on disk is not applied yet, in {name}", hint)
-    if not draft.template and draft.file not in disk.edited_later and disk.texts.get(draft.file) != draft.base:
+    if draft.file not in disk.edited_later and disk.texts.get(draft.file) != draft.base:
         if draft.file in disk.edited:
             yield Problem(DraftOutdated.code, f"{draft.file} has changed on disk, and is not applied", hint)
         else:
             yield Problem(DraftOutdated.code, f"{draft.file} has changed since the draft began")
-
-
-def _build_text(bus: Bus, draft: ConfigDraft) -> str:
-    """Returns the new text of the draft's file: the edit with its secrets restored, or with the form's route added."""
-    if not draft.template:
-        return find_hidden(bus, draft.file, draft.base).restore(draft.text)
-    if draft.template not in bus.config.templates:
-        raise ConfigError(Problem(DraftOutdated.code, f"the template {draft.template} no longer exists"))
-    route = write_form_route(bus.config.written, bus.registry, draft.template, draft.route, draft.fields)
-    text = bus.config.file_texts[draft.file]
-    return text.rstrip() + with_line_ends(f"\n\n{route}", text)
 
 
 def with_line_ends(text: str, model: str) -> str:

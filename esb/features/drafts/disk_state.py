@@ -46,8 +46,6 @@ class DiskState(Struct, frozen=True, kw_only=True):
     superseded: SupersededFiles
     edited_later: Sequence[str]
     """The edited files that may have a superseded change too."""
-    has_news: bool
-    """Whether any file is edited or new, and has never run."""
 
     def describe_restored(self) -> str:
         """Returns the warning for the plan of a draft, or "" if the draft changes no other text on disk."""
@@ -93,7 +91,6 @@ def _compare(config: Config, running: Mapping[str, bytes], superseded: Supersede
         edited=[name for name in others if name in running or name in text_names or name in later],
         superseded=superseded,
         edited_later=later,
-        has_news=bool(others),
     )
 
 

@@ -1,4 +1,4 @@
-"""A draft, the rights to it, and its record in the store."""
+"""A draft, and its record in the store."""
 
 from __future__ import annotations
 
@@ -13,8 +13,6 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import DraftOutdated, NotFound
 from esb.admin.request_types import ActingUser
 from esb.admin.store.config_history import log_unless_recorded
-from esb.config.model import Config
-from esb.config.person_names import is_among, listed_names
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox.transaction import Transaction
 from esb.features.drafts import queries
@@ -23,12 +21,15 @@ from esb.features.drafts.requests import DraftRequest
 
 
 class ConfigDraft(Struct, frozen=True, kw_only=True):
-    """A change of the configuration that is not applied yet: an edit of a file, or a submitted form.
+    """An edit of a file of the configuration that is not applied yet.
 
-    An edit has the `text` of its file, with marks for the hidden values of `base`, the text that it began with. A
-    submission has a `template`. `written` is the text that an apply has put in place of `base`, at `written_revision`.
-    `files` are new tables and tests, which are written with the text. `created` are the files that the folder lacked
-    before that apply, and `action` is the apply's record for the journal.
+    It has the `text` of its file, with marks for the hidden values of `base`, the text that it began with. `written` is
+    the text that an apply has put in place of `base`, at `written_revision`. `files` are new tables and tests, which
+    are written with the text. `created` are the files that the folder lacked before that apply, and `action` is the
+    apply's record for the journal.
+
+    Only a request for a route, which a release before 2.0 has stored, has `template`, `fields` and `rejection`. It has
+    no text, so it can only be read and discarded.
     """
 
     id: str
@@ -48,7 +49,6 @@ class ConfigDraft(Struct, frozen=True, kw_only=True):
     files: dict[str, bytes] = {}
     created: dict[str, bytes] = {}
     action: OperatorAction | None = None
-    approver: str = ""
     restores: list[str] = []
     """The people whose edits a deployment has taken back."""
     number: int = 1
@@ -62,38 +62,12 @@ class ConfigDraft(Struct, frozen=True, kw_only=True):
         return f"{title} ({self.number})" if self.number > 1 else title
 
 
-class ApprovedRoute(Struct, frozen=True, kw_only=True):
-    """The record of a route that a form has added. It lets its author and approver see the route's state."""
-
-    name: str
-    author: str
-    approver: str
-    at: float
-
-
 def actor_of(caller: ActingUser) -> str:
     return caller.get("user") or caller.get("actor") or "admin key"
 
 
 def is_admin(caller: ActingUser) -> bool:
     return not caller.get("user") or caller.get("user_role") == "admin"
-
-
-def may_fill_in(config: Config, template: str, caller: ActingUser) -> bool:
-    """Whether the caller may submit the form of a template, as an admin or as one of its editors."""
-    spec = config.templates.get(template)
-    return spec is not None and (is_admin(caller) or actor_of(caller) in listed_names(config, spec.editors))
-
-
-def may_apply(config: Config, draft: ConfigDraft, caller: ActingUser) -> bool:
-    """Whether the caller may apply a draft: an admin, or an approver of its template who is not its author."""
-    approvers = config.templates[draft.template].approvers if draft.template in config.templates else ()
-    actor = actor_of(caller)
-    return is_admin(caller) or (actor in listed_names(config, approvers) and not is_among(actor, [draft.author]))
-
-
-def may_see(config: Config, draft: ConfigDraft, caller: ActingUser) -> bool:
-    return may_apply(config, draft, caller) or (bool(draft.template) and actor_of(caller) == draft.author)
 
 
 async def read_all(control: ControlBus) -> list[ConfigDraft]:
@@ -106,13 +80,12 @@ async def read_all(control: ControlBus) -> list[ConfigDraft]:
 async def read_draft(control: ControlBus, request: DraftRequest) -> ConfigDraft:
     """Reads the requested draft from the store.
 
-    Raises NotFound if it is missing or the caller may not see it, and DraftOutdated if the request names another
-    revision.
+    Raises NotFound if it is missing, and DraftOutdated if the request names another revision.
     """
     found = await control.query(queries.read_draft, "config", request["draft"])
-    draft = None if found is None else msgspec.json.decode(found[1], type=ConfigDraft)
-    if draft is None or not may_see(control.config, draft, request):
+    if found is None:
         raise NotFound("there is no such draft. It may have been applied or discarded")
+    draft = msgspec.json.decode(found[1], type=ConfigDraft)
     if request.get("revision", draft.revision) != draft.revision:
         raise DraftOutdated("the draft has changed since you saw it. Review it again")
     return draft
@@ -139,9 +112,6 @@ async def finish_draft(control: ControlBus, draft: ConfigDraft) -> None:
 
     If a start or a watcher has applied the file, the apply is also added to the journal.
     """
-    stored = control.config.names.stored("route", draft.route)
-    route = ApprovedRoute(name=stored, author=draft.author, approver=draft.approver, at=control.current_time)
-    row = queries.DraftRow(f"route.{route.name}", "route", 1, msgspec.json.encode(route))
     running = control.config.hash
     applied = AppliedEdits(
         file=draft.file,
@@ -156,7 +126,5 @@ async def finish_draft(control: ControlBus, draft: ConfigDraft) -> None:
             log_unless_recorded(transaction, draft.action, f"{draft.id} {draft.title}", running)
         queries.delete_draft(transaction, draft.id, draft.written_revision)
         add_applied(transaction, applied)
-        if draft.template:
-            queries.put_record(transaction, row)
 
     await control.access.commit(finish)

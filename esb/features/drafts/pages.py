@@ -1,24 +1,19 @@
-"""The pages of drafts: the editor of the configuration's text, the form of a template, and the plan of either."""
+"""The pages of drafts: their list, the editor of the configuration's text, and the plan of a draft."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import Any, Final
 
 from aiohttp import web
 
 from esb.admin.changes.config_versions import Approved
 from esb.admin.changes.plan_main import PlanErrors
-from esb.admin.request_parsing import NotFound
 from esb.admin.serializers import NodeList
 from esb.features.drafts.applying import AppliedDraft
-from esb.features.drafts.own_routes import OwnRoutes
-from esb.features.drafts.text.template_form import ROUTE_FIELD
 from esb.features.drafts.viewing import DraftDetails, DraftList, DraftPlan, DraftSummary
 from esb.features.page.configuration import describe_refusal, read_plan_form, render_plan
 from esb.features.page.page_part import Page, PagePart
-from esb.features.page.page_request import ActionNotice, MenuCount, MenuEntry, PageRequest, Refused
-from esb.features.page.posted_form import FIELD_PREFIX
+from esb.features.page.page_request import ActionNotice, MenuEntry, PageRequest, Refused
 from esb.features.page.rendering import url
 from esb.features.page.waiting_update import after_change
 
@@ -35,10 +30,7 @@ async def _read_seen(page_request: PageRequest) -> dict[str, Any]:
 
 
 async def list_drafts(page_request: PageRequest) -> web.Response:
-    own = await page_request.get(OwnRoutes, "/drafts/routes")
-    return page_request.render(
-        "drafts/list.html", **await page_request.get(DraftList, "/drafts"), own_routes=own["routes"]
-    )
+    return page_request.render("drafts/list.html", **await page_request.get(DraftList, "/drafts"))
 
 
 async def open_file(page_request: PageRequest) -> web.Response:
@@ -48,7 +40,7 @@ async def open_file(page_request: PageRequest) -> web.Response:
 
 async def show_draft(page_request: PageRequest, **values: Any) -> web.Response:
     draft = await page_request.get(DraftDetails, "/drafts/show", draft=page_request.request.match_info["id"])
-    name = "drafts/submission.html" if draft["template"] else "drafts/text.html"
+    name = "drafts/request.html" if draft["template"] else "drafts/text.html"
     return page_request.render(name, draft=draft, here=url(HOME, draft["draft"]), **values)
 
 
@@ -90,54 +82,8 @@ async def merge(page_request: PageRequest) -> web.Response:
     return await _act(page_request, "/drafts/merge", "The draft has both changes now.")
 
 
-async def reject(page_request: PageRequest) -> web.Response:
-    return await _act(page_request, "/drafts/reject", "The submission is back with its author.", HOME)
-
-
 async def discard(page_request: PageRequest) -> web.Response:
     return await _act(page_request, "/drafts/discard", "The draft is discarded.", HOME)
-
-
-async def show_form(page_request: PageRequest) -> web.Response:
-    draft = page_request.request.query.get("draft")
-    return await _render_form(
-        page_request, await page_request.get(DraftDetails, "/drafts/show", draft=draft) if draft else {}, {}
-    )
-
-
-async def _render_form(
-    page_request: PageRequest, typed: Mapping[str, object], errors: Mapping[str, str], **values: Any
-) -> web.Response:
-    for form in (await page_request.get(DraftList, "/drafts"))["templates"]:
-        if form["name"] == page_request.request.match_info["name"]:
-            values["route_error"] = errors.get(ROUTE_FIELD)
-            return page_request.render("drafts/form.html", form=form, typed=typed, errors=errors, **values)
-    raise NotFound("there is no such form for you")
-
-
-async def submit_form(page_request: PageRequest) -> web.Response:
-    form = await page_request.form()
-    fields = {name.removeprefix(FIELD_PREFIX): text for name, text in form.items() if name.startswith(FIELD_PREFIX)}
-    typed = {
-        **await _read_seen(page_request),
-        **{key: form.get(key, "") for key in ("draft", "route", "reason")},
-        "fields": fields,
-    }
-    try:
-        draft = await page_request.post(
-            DraftSummary, "/drafts/submit", template=page_request.request.match_info["name"], **typed
-        )
-    except Refused as error:
-        if error.status == 403:
-            raise
-        lines = [line.partition(" ") for line in (error.detail or str(error)).splitlines()]
-        errors = {name: text.partition(" ")[2] for name, _, text in lines if name in (*fields, ROUTE_FIELD)}
-        rest = " ".join("".join(line) for line in lines if line[0] not in errors)
-        notice = ActionNotice("failing", f"Not sent. {rest or 'Correct the marked fields.'}")
-        return await _render_form(page_request, typed, errors, http_status=error.status, notice=notice)
-    return page_request.redirect(
-        url(HOME, draft["draft"]), ActionNotice("ok", "Sent. The route starts when it is approved.")
-    )
 
 
 async def show_plan(page_request: PageRequest) -> web.Response:
@@ -206,28 +152,18 @@ async def sign(page_request: PageRequest) -> web.Response:
     return page_request.redirect(url(HOME, page_request.request.match_info["id"], "plan", move=moves), notice)
 
 
-async def _count_submissions(page_request: PageRequest) -> int:
-    """Counts the submitted forms that wait for the approval of this person."""
-    drafts = (await page_request.get(DraftList, "/drafts"))["drafts"]
-    return sum(1 for item in drafts if item["template"] and item["may_apply"] and not item["rejection"])
-
-
 _PAGES: Final = (
     Page("GET", HOME, list_drafts),
     Page("POST", HOME, open_file),
-    Page("GET", HOME + "/new/{name}", show_form),
-    Page("POST", HOME + "/new/{name}", submit_form),
     Page("GET", HOME + "/{id}", show_draft),
     Page("POST", HOME + "/{id}", save_text),
     Page("GET", HOME + "/{id}/plan", show_plan),
     Page("POST", HOME + "/{id}/approve", sign),
     Page("POST", HOME + "/{id}/apply", apply),
     Page("POST", HOME + "/{id}/merge", merge),
-    Page("POST", HOME + "/{id}/reject", reject),
     Page("POST", HOME + "/{id}/discard", discard),
 )
-_SUBMISSIONS: Final = MenuCount("drafts", "attention", _count_submissions)
 PAGE_PART: Final = PagePart(
     pages=_PAGES,
-    menu=[MenuEntry("Drafts", HOME, "edit", "Change", count=_SUBMISSIONS, is_for_editors=True, under="/ui/config")],
+    menu=[MenuEntry("Drafts", HOME, "edit", "Change", endpoint=("GET", "/drafts"), under="/ui/config")],
 )

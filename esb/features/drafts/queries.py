@@ -9,9 +9,8 @@ from msgspec import Struct
 
 from esb.engine.store.outbox.transaction import Transaction
 
-DraftKind = Literal["table", "config", "route", "applied", "edits"]
-"""A "route" is what remains of an approved form, and "applied" of the applied drafts of a file.
-"edits" is the copy of a table's open edits."""
+DraftKind = Literal["table", "config", "applied", "edits"]
+"""The kind "applied" is what remains of the applied drafts of a file. "edits" is the copy of a table's open edits."""
 
 
 class DraftRow(Struct, frozen=True):

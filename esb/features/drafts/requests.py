@@ -30,20 +30,6 @@ class SaveRequest(RevisionRequest):
     text: str
 
 
-class FormRequest(ActingUser, total=False):
-    """A request to submit the form of a template.
-
-    With `draft` and `revision` an earlier submission is changed.
-    """
-
-    template: Required[str]
-    route: Required[str]
-    fields: dict[str, str]
-    reason: str
-    draft: str
-    revision: int
-
-
 class DraftPlanRequest(DraftRequest, PlanRequest):
     """A request for the plan of a draft."""
 

@@ -29,8 +29,6 @@ _TYPED_FIELDS: Final = {
     "reason": "Reason",
 }
 """The labels of the fields with free text, by their names. No password is among them."""
-FIELD_PREFIX: Final = "field."
-"""The fields of a route's template have free text too."""
 
 
 class FormOrigin(Struct, frozen=True):
@@ -80,8 +78,7 @@ class PostedForm(Struct, frozen=True):
 
     def list_typed(self) -> list[TypedField]:
         """The fields with free text. Beside the cells of a row, `text` is the unchanged body around them."""
-        labels = {name: name.removeprefix(FIELD_PREFIX) for name in self.fields if name.startswith(FIELD_PREFIX)}
-        labels |= {name: label for name, label in _TYPED_FIELDS.items() if name in self.fields}
+        labels = {name: label for name, label in _TYPED_FIELDS.items() if name in self.fields}
         if "cell" in labels:
             labels.pop("text", None)
         return [TypedField(name, label, value) for name, label in labels.items() for value in self.fields[name]]

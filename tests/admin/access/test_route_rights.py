@@ -324,7 +324,7 @@ async def test_no_right_for_a_route_reaches_a_table_or_a_draft(tmp_path: Path) -
         values |= {"changes": [], "version": "0", "reason": "test"}
         for endpoint in (item for item in list_endpoints() if item.needed_role == "editor"):
             status, answer = await ask(bus, "all", endpoint, values)
-            is_list = endpoint.path in ("/tables", "/drafts", "/drafts/routes")
+            is_list = endpoint.path == "/tables"
             assert (status == 200, status < 500, OTHER in answer) == (is_list, True, False), (endpoint.path, answer)
             assert not is_list or not re.search(f"wages|{draft['draft']}", answer)
 

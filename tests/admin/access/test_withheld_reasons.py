@@ -78,7 +78,7 @@ async def test_no_endpoint_and_no_page_has_the_text_of_any_error(tmp_path: Path,
         ids = {*(group["example"] for group in held["groups"]), *(row.uid for row in rows if row.route != "targets")}
         values = {
             "id": sorted(ids), "kind": ["held"], "route": ["steps", "targets"], "target": list(TARGET_ERRORS),
-            "name": ["again", "steps", "unavailable"], "scope": ["target"], "table": ["x"], "template": ["x"],
+            "name": ["again", "steps", "unavailable"], "scope": ["target"], "table": ["x"],
             "draft": ["x"], "body": [""],
         }  # fmt: skip
         if not is_whole:

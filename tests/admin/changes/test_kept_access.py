@@ -46,7 +46,6 @@ auth = "erp"
 price.each = "body.price"
 last = "1"
 [template.lab]
-editors = ["otto"]
 params.net = {{ about = "the network" }}
 route = {{ from = {{ mllp = "127.0.0.1:2", allow = ["${{net}}"] }}, to = ["erp"] }}
 [route.lab]
@@ -73,7 +72,6 @@ def loaded(folder: Path, text: str = CONFIG, others: Mapping[str, str] = {}) -> 
         ("env:ONE", "env:NEW", "secrets.one"),
         (', south = "secret:two"', "", "auth.partners"),
         ('bearer = "secret:one"', 'bearer = "secret:two"', "auth.erp"),
-        ('editors = ["otto"]', "", "template.lab.editors"),
         ('/open"', '/open", auth = "partners"', "route.hook.from.auth"),
         ("secret:hook", "secret:two", "route.hook.from.verify"),
     ],
@@ -86,6 +84,15 @@ def test_a_change_of_access_stays_unless_it_is_named(tmp_path: Path, old: str, n
     assert (config.raw_values, kept) == (loaded(tmp_path, wanted).raw_values, names.split())
     assert config.maps == earlier.maps
     assert keep_access(running, earlier, REGISTRY, kept) == (earlier, [])
+
+
+def test_a_removed_editor_of_a_table_stays_removed(tmp_path: Path) -> None:
+    (tmp_path / "lookups").mkdir()
+    (tmp_path / "lookups/labs.csv").write_text("code\nA\n")
+    text = CONFIG + '[lookup.labs]\ncsv = "labs.csv"\nkey = "code"\n'
+    running = loaded(tmp_path, text)
+    config, kept = keep_access(running, loaded(tmp_path, text + 'editors = ["otto"]\n'), REGISTRY)
+    assert (config.raw_values, kept) == (running.raw_values, ["lookup.labs.editors"])
 
 
 @pytest.mark.parametrize(

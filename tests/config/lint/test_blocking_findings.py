@@ -115,7 +115,10 @@ TRIALS = [
     with_table("W460", BY_COUNTRY, "country,to\n1.1,erp\n1.10,erp\n", [("body.country", "@")]),
     with_table("W460", "on = 'body.code'", "key,to\n1.1,erp\n1.10,erp\n", [("body.code", "@")]),
     Trial(
-        "W650", SSO + '[template.partner]\nroute = {}\neditors = ["ann@sso"]\n', [('id = "esb"', 'id = "esb"\n@')] * 3
+        "W650",
+        SSO + '[lookup.plants]\ncsv = "plants.csv"\nkey = "code"\neditors = ["ann@sso"]\n',
+        [('id = "esb"', 'id = "esb"\n@')] * 3,
+        {"lookups/plants.csv": "code\nHH\n"},
     ),
     Trial("W652", LDAP + ERP + route(source='http = "POST /a", auth = "corp"'), [("base =", "@\nbase ="), AT_END]),
     Trial("W785", ERP + route(JSON, GATHER, rest=IN_ORDER), [IN_TARGET] * 3),

@@ -18,34 +18,18 @@ owners = ["abe"]
 {condition} = true
 for = "0"
 resolve_after = "0"
-[template.partner]
-editors = ["edda"]
-approvers = ["abe"]
-route.from = {{ memory = "partner" }}
-route.do = [{{ read = "json" }}]
-route.to = ["erp"]
 """
 
 
-async def submit_table(tables):
-    draft = (await tables.change("terms.csv", total=">= 0", days="14"))["draft"]
-    return f"/ui/tables/terms.csv/review?draft={draft['id']}", "/tables/reject", draft["id"], draft["revision"]
-
-
-async def submit_form(tables):
-    form = {"template": "partner", "route": "acme", "reason": "moved"}
-    draft = await (await tables.client.post("/drafts/submit", json=form, headers=bearer("edda"))).json()
-    return f"/ui/drafts/{draft['draft']}", "/drafts/reject", draft["draft"], draft["revision"]
-
-
 @pytest.mark.slow
-@pytest.mark.parametrize(("submit", "condition"), [(submit_table, "drafts"), (submit_form, "problems")])
-async def test_a_submitted_draft_is_notified_with_its_link_and_is_no_problem(tmp_path, submit, condition):
+@pytest.mark.parametrize("condition", ["drafts", "problems"])
+async def test_a_submitted_draft_is_notified_with_its_link_and_is_no_problem(tmp_path, condition):
     async with peer() as hook:
         text = CONFIG.replace("[bus]", '[bus]\npage_url = "https://esb.example.org"')
         async with open_table_bus(tmp_path, text + MORE.format(url=hook.url(""), condition=condition)) as tables:
             watcher = AlertWatcher(tables.bus, group_reader(tables.bus))
-            page, reject, draft, revision = await submit(tables)
+            draft = (await tables.change("terms.csv", total=">= 0", days="14"))["draft"]
+            page = f"/ui/tables/terms.csv/review?draft={draft['id']}"
             await watcher.check()
             (sent,) = [json.loads(item.body) for item in hook.seen]
             assert sent["title"].endswith("by edda waits for the approval of abe") and "moved" not in str(sent)
@@ -53,7 +37,7 @@ async def test_a_submitted_draft_is_notified_with_its_link_and_is_no_problem(tmp
             status = await (await tables.client.get("/status", headers=bearer("ada"))).json()
             assert [item for item in find_incidents(status) if "draft" in item.component] == []
             assert f'href="{page}"' in await (await tables.client.get("/", headers=bearer("ada"))).text()
-            fields = {"draft": draft, "revision": revision, "reason": "no"}
-            await tables.client.post(reject, json=fields, headers=bearer("abe"))
+            fields = {"draft": draft["id"], "revision": draft["revision"], "reason": "no"}
+            await tables.client.post("/tables/reject", json=fields, headers=bearer("abe"))
             await watcher.check()
             assert [json.loads(item.body)["event"] for item in hook.seen] == ["opened", "resolved"]

@@ -7,6 +7,7 @@ import base64
 import codecs
 import hashlib
 from collections.abc import AsyncIterator
+from functools import partial
 from pathlib import Path
 
 import aiohttp
@@ -24,7 +25,7 @@ from esb.admin.changes.plan_main import make_plan
 from esb.admin.control_bus import create_control_bus
 from esb.config.stored_tables import StoredTable, stored_path, version_of
 from esb.errors import Busy
-from esb.features.drafts import applying
+from esb.features.drafts import applying, queries
 from esb.features.drafts.applied_edits import describe_taken_back
 from esb.features.drafts.deployments import DeploymentWatch
 from esb.features.drafts.startup import close_interrupted
@@ -88,7 +89,6 @@ async def test_a_draft_survives_a_restart(tmp_path: Path) -> None:
         ('"out"', '"out', 6),
         ('file = "out"', 'run = ["true"]', 6),
         ("# password", "about", 7),
-        ('["olga"]', '["olaf"]', 20),
     ],
 )
 async def test_an_error_has_its_line_and_stops_everything(api: Api, old: str, new: str, line: int) -> None:
@@ -126,55 +126,44 @@ async def test_a_failed_apply_leaves_file_and_draft(api: Api, tmp_path: Path, mo
     assert (await api("show", **draft))["is_valid"]
 
 
-async def test_each_step_needs_its_right(api: Api) -> None:
-    edit = await api.edit()
-    for user in ("emil", "otto"):
-        await api.submit(user, 403, user_role="admin")
-    draft = await api.planned(seen(await api.submit()), "olga")
-    for path in ("show", "plan", "apply", "reject", "discard"):
-        fields = draft if path == "apply" else seen(draft)
-        await api(path, "otto", 404, **fields)
-        await api(path, "olga", 404, **fields | edit)
-        if path not in ("show", "discard"):
-            await api(path, "erika", 403, **fields)
-    assert await api("/drafts", "emil") == {"drafts": [], "files": [], "templates": []}
-    await api("discard", "olga", 403, **seen(draft))
-    await api.submit("olga", 403, **seen(draft))
-    await api("apply", "olga", 403, **draft, break_glass=True, reason="now")
-    own = await api.planned(seen(await api.submit("olga")))
-    await api("apply", "olga", 403, **own)
-    await api("discard", "olga", **seen(own))
-    await api("apply", "olga", **draft)
+async def test_each_step_needs_an_admin(api: Api) -> None:
+    draft = await api.planned(await api.edit())
+    for user in ("erika", "otto"):
+        await api("/drafts", user, 403)
+        await api("open", user, 403)
+        await api("save", user, 403, **seen(draft), text="")
+        await api("apply", user, 403, **draft)
+        for path in ("show", "plan", "merge", "discard"):
+            await api(path, user, 403, **seen(draft))
+    await api("apply", **draft)
     change = (await api("/history"))["changes"][0]
-    assert (change["actor"], change["why"]) == ("erika, approved by olga", "New route acme by erika")
+    assert (change["actor"], change["why"]) == ("ada", "Edit of routes.toml by ada")
 
 
-async def test_an_approval_counts_only_for_what_was_seen(api: Api, tmp_path: Path) -> None:
-    first = await api.planned(seen(await api.submit()), "olga")
-    rejected = seen(await api("reject", "olga", **seen(first), reason="wrong partner"))
-    await api("apply", "olga", 409, **first | rejected)
-    second = seen(await api.submit(**rejected, fields={"partner": "bolt"}))
-    assert (await api("apply", "olga", 409, **first))["code"] == "C950"
-    assert (await api("apply", "olga", 409, **first | second))["code"] == "S570"
-    (tmp_path / "lookups").mkdir()
-    (tmp_path / "lookups/new.csv").write_text("a\n")
-    assert (
-        "change on disk is not applied yet" in (await api("apply", "olga", 409, **await api.planned(second)))["title"]
-    )
+async def test_an_apply_counts_only_for_what_was_seen(api: Api) -> None:
+    first = await api.planned(await api.edit())
+    text = (await api("show", **seen(first)))["text"]
+    second = seen(await api("save", **seen(first), text=text.replace("no =", "id =")))
+    assert (await api("apply", status=409, **first))["code"] == "C950"
+    assert (await api("apply", status=409, **first | second))["code"] == "S570"
 
 
-async def test_fields_stay_values(api: Api) -> None:
-    wrong = ['a" || true || "', "{body.x}", "../in", 'a"\n[bus]', "secret:a", "", "a" * 3000]
-    for name, text in [
-        *(("partner", text) for text in wrong),
-        ("least", "0 || true"),
-        ("target", "route:orders"),
-        ("x", "1"),
-    ]:
-        assert (await api.submit(status=409, fields={"partner": "a", name: text}))["detail"].startswith(f"{name} C951")
-    for route in ("orders", "a]\n[bus", ""):
-        await api.submit(status=409, route=route)
-    await api.submit(fields={"partner": "Müller & Söhne", "least": "12.5"})
+async def test_a_stored_request_for_a_route_is_read_and_discarded_but_not_applied(tmp_path: Path) -> None:
+    stored = b"""{"id": "a1", "revision": 1, "author": "erika", "file": "routes.toml", "template": "partner",
+        "route": "acme", "fields": {"partner": "Acme Ltd"}, "reason": "a new customer", "approver": ""}"""
+    draft = {"draft": "a1", "revision": 1}
+    async with open_page_bus(tmp_path, CONFIG) as bus:
+        api = Api(bus.client)
+        row = queries.DraftRow("a1", "config", 1, stored)
+        await bus.harness.bus.store.write(partial(queries.save_draft, draft=row, content=stored))
+        assert (await api("/status"))["drafts"][0]["title"] == "New route acme by erika waits for an admin"
+        page = await (await bus.client.get("/ui/drafts/a1", headers=bearer("ada"))).text()
+        assert all(text in page for text in ("Acme Ltd", "a new customer", "add a row to a lookup"))
+        await api("save", status=400, **draft, text="")
+        await api("apply", status=409, **draft, plan="0" * 12)
+        await api("discard", **draft)
+        assert (await api("/drafts"))["drafts"] == []
+    assert (tmp_path / "routes.toml").read_text() == CONFIG
 
 
 @pytest.mark.parametrize(
@@ -199,25 +188,16 @@ async def test_playground_and_plan_show_no_secret_variable(tmp_path: Path) -> No
         assert [("Ulm" in text, "hunter2x" in text) for text in shown] == [(True, False)] * 2
 
 
-async def test_the_menu_counts_the_submissions_that_wait_for_this_person(api: Api) -> None:
-    await api.edit()
-    await api.submit()
-    await api("reject", "olga", **seen(await api.submit()), reason="twice")
-    for user, count in (("olga", "1"), ("ada", "1"), ("erika", "")):
-        page = await api.client.get("/ui/drafts", headers=bearer(user))
-        assert f'data-count="drafts">{count}<' in await page.text()
-
-
 async def test_a_start_closes_the_draft_whose_apply_was_interrupted(tmp_path: Path) -> None:
     async with open_page_bus(tmp_path, CONFIG) as bus:
         api = Api(bus.client)
         other = await api.edit()
-        await api("write", **await api.planned(seen(await api.submit())), reason="agreed")
+        await api("write", **await api.planned(await api.edit("Sales IT", "Shop")), reason="agreed")
     async with open_page_bus(tmp_path, (tmp_path / "routes.toml").read_text()) as bus:
         await close_interrupted(create_control_bus(bus.harness.bus))
         assert [seen(item) for item in (await Api(bus.client)("/drafts"))["drafts"]] == [other]
         audit = await bus.client.get("/ui/audit", headers=bearer("ada"))
-        assert "New route acme by erika; agreed" in await audit.text()
+        assert "Edit of routes.toml (2) by ada; agreed" in await audit.text()
 
 
 async def test_an_edit_after_an_interrupted_apply_is_kept(tmp_path: Path) -> None:
@@ -238,7 +218,7 @@ async def test_a_draft_keeps_a_table_that_only_the_store_has(tmp_path: Path) -> 
     config = CONFIG + '[lookup.a]\ncsv = "a.csv"\nkey = "code"'
     async with open_page_bus(tmp_path, config, {"lookups/a.csv": old}, sources=True) as bus:
         api = Api(bus.client)
-        await api("apply", "olga", **await api.planned(seen(await api.submit()), "olga"))
+        await api("apply", **await api.planned(await api.edit()))
         assert len(bus.harness.bus.config.lookups["a"].rows) == 2
 
 

@@ -61,7 +61,7 @@ async def test_a_draft_takes_a_rolled_back_change_out_of_every_file(tmp_path: Pa
     assert on_disk == {**FILES, "routes.toml": MAIN.replace("number =", "no =", 1)}
 
 
-async def test_a_form_and_an_older_draft_leave_a_rolled_back_edit_out(tmp_path: Path) -> None:
+async def test_an_older_draft_leaves_a_rolled_back_edit_out(tmp_path: Path) -> None:
     async with open_page_bus(tmp_path, CONFIG) as page:
         api = Api(page.client)
         await api("apply", **await api.planned(await api.edit("body.id", "body.wrong")))
@@ -70,9 +70,9 @@ async def test_a_form_and_an_older_draft_leave_a_rolled_back_edit_out(tmp_path: 
         assert not (await api("show", **older))["is_valid"]
         merged = await api("show", **seen(await api("merge", **older)))
         assert (merged["is_valid"], "Shop" in merged["text"], "wrong" in merged["text"]) == (True, True, False)
-        await api("apply", "olga", **await api.planned(seen(await api.submit()), "olga"))
+        await api("apply", **await api.planned(seen(merged)))
     text = (tmp_path / "routes.toml").read_text()
-    assert ("[route.acme]" in text, "wrong" in text) == (True, False)
+    assert ("Shop" in text, "wrong" in text) == (True, False)
 
 
 async def test_an_edit_on_disk_is_a_conflict_and_no_merge_brings_a_rolled_back_change_back(tmp_path: Path) -> None:

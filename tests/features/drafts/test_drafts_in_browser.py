@@ -1,4 +1,4 @@
-"""A route is asked for and approved, and the text of the configuration is edited, in a browser."""
+"""The text of the configuration is edited in a browser."""
 
 from __future__ import annotations
 
@@ -31,23 +31,10 @@ async def sign_in(tab: Page, name: str, picture: str = "") -> None:
     await press(tab, "Sign in", "Drafts", picture)
 
 
-async def test_a_form_is_approved_while_an_admin_edits_the_text(browser: Browser, tmp_path: Path) -> None:
+async def test_an_admin_edits_the_text_while_another_draft_is_applied(browser: Browser, tmp_path: Path) -> None:
     async with open_page_bus(tmp_path, CONFIG) as bus, open_tab(browser, bus.url) as tab:
         await bus.harness.send("orders", '{"id": 7}')
-        await sign_in(tab, "erika")
-        await press(tab, "Fill in partner", "The orders of a partner")
-        await tab.get_by_label("Name of the route").fill("Acme Ltd")
-        await tab.get_by_label("Reason").fill("<b>new customer</b>")
-        await tab.get_by_label("Partner").fill("{body.x}")
-        await press(tab, "Send for approval", "no braces", "form")
-        await expect(tab.locator("[aria-invalid]")).to_have_count(2)
-        await tab.get_by_label("Name of the route").fill("acme")
-        await tab.get_by_label("Partner").fill("acme")
-        await press(tab, "Send for approval", "waits for approval")
-
         await sign_in(tab, "ada", "list")
-        await press(tab, "Overview", "New route acme by erika waits for the approval of olga", "overview")
-        await tab.goto("/ui/drafts")
         await press(tab, "Edit", "no errors")
         editor = tab.get_by_label("Text of routes.toml")
         text = (await editor.input_value()).replace("number =", "order_no =")
@@ -60,18 +47,16 @@ async def test_a_form_is_approved_while_an_admin_edits_the_text(browser: Browser
         await tab.locator("textarea[name=body]").fill('{"id": 8}')
         await press(tab, "Try it", "order_no")
 
-        await sign_in(tab, "olga")
-        await press(tab, "New route acme", "<b>new customer</b>", "submission")
-        await press(tab, "Review and approve", "Plan of the draft", "plan")
-        await press(tab, "Approve and apply", "Your routes", "own-routes")
+        api = Api(bus.client)
+        await api("apply", **await api.planned(await api.edit("Sales IT", "Shop")))
 
-        await sign_in(tab, "ada")
-        await press(tab, "Edit of routes.toml", "+[route.acme]", "conflict")
+        await tab.goto("/ui/drafts")
+        await press(tab, "Edit of routes.toml", '+owner = "Shop"', "conflict")
         await press(tab, "Keep both changes", "no errors")
-        await press(tab, "Show the plan", "with different content")
+        await press(tab, "Show the plan", "with different content", "plan")
         await press(tab, "Apply", "is running")
-        assert "acme" in bus.harness.bus.config.routes
-        assert (tmp_path / "routes.toml").read_text().startswith(CONFIG.replace("number =", "order_no ="))
+        edited = CONFIG.replace("number =", "order_no =").replace("Sales IT", "Shop")
+        assert (tmp_path / "routes.toml").read_text() == edited
 
 
 async def test_a_rolled_back_map_returns_neither_in_the_workbench_nor_with_a_draft(

@@ -85,7 +85,7 @@ async def test_the_menu_has_counts_and_only_entries_that_the_person_may_open(bus
         menus[user] = {link.text_content().strip() for link in links}
         for link in links if user == "vera" else ():
             await read(bus, link.get("href"), user)
-    assert menus["edda"] == {"Tables", "Drafts", "Help"}
+    assert menus["edda"] == {"Tables", "Help"}
     assert menus["vera"] >= {"Routes 2", "Targets 2", "Alerts", "Held 2", "Help"}
     assert "/ui/playground" not in (await read(bus, "/ui/config", "vera")).xpath("//@href")
 

@@ -48,11 +48,15 @@ cases = { table = "labs.csv", on = "body.lab", editors = ["edda"], approvers = [
 from = { memory = "third" }
 do = [{ read = "json" }, { check = "result@1" }]
 to = ["archive"] # third
-[template.ward]
+[lookup.clinics]
+csv = "clinics.csv"
+key = "name"
+templates = ["ward"]
 editors = ["edda"]
 approvers = ["abe"]
+[template.ward]
 params.target = { type = "target" }
-route.from = { memory = "ward" }
+route.from = { memory = "${name}" }
 route.do = [{ read = "json" }, { check = "result@1" }]
 route.to = ["${target}"]
 """ + "".join([USERS, user_section("edda", "editor"), user_section("abe", "editor")])
@@ -68,6 +72,7 @@ FILES = {
     "contracts/result@1.toml": b'[field]\nfinding = { type = "text", class = "phi" }\n',
     "lookups/wards.csv": b"key,to\nw1,archive\n",
     "lookups/labs.csv": b"key,to\nl1,archive\n",
+    "lookups/clinics.csv": b"name,target\nc1,archive\n",
     "policy.toml": RULE,
 }
 BROKEN = {**FILES, "lookups/wards.csv": b"key,to\nw1,archive\nold,news\nolder,news\n"}
@@ -135,11 +140,6 @@ async def by_text(tables, target):
     )
 
 
-async def by_form(tables, target):
-    draft = await call(tables, "/drafts/submit", "edda", template="ward", route="w9", fields={"target": target})
-    await apply_draft(tables, draft, "abe")
-
-
 async def decide(tables, verb, draft, by="edda", **more):
     fields = {"draft": draft["id"], "revision": draft["revision"], "reason": REASON, **more}
     return await call(tables, f"/tables/{verb}", by, **fields)
@@ -188,8 +188,13 @@ async def by_approval(tables, target):
     await decide(tables, "approve", sent["draft"], "abe")
 
 
+async def by_template_row(tables, target):
+    draft = await tables.draft("clinics.csv", name="c2", target=target)
+    await decide(tables, "approve", (await decide(tables, "apply", draft))["draft"], "abe")
+
+
 WAYS = {
-    by_reload: ["ada"], by_apply: ["ada"], by_canary: ["ada"], by_text: ["ada"], by_form: ["edda", "abe"],
+    by_reload: ["ada"], by_apply: ["ada"], by_canary: ["ada"], by_text: ["ada"], by_template_row: ["edda", "abe"],
     by_grid: ["edda"], by_added_row: ["edda"], by_upload: ["edda"], by_undo: ["edda"], by_schedule: ["edda"],
     by_approval: ["edda", "abe"],
 }  # fmt: skip
@@ -237,7 +242,7 @@ async def test_a_table_can_be_edited_beside_a_finding_of_the_running_configurati
         assert count_ways_to(tables, "vault") == 1
 
 
-@pytest.mark.parametrize("way", [by_apply, by_canary, by_form, by_schedule, by_approval])
+@pytest.mark.parametrize("way", [by_apply, by_canary, by_text, by_schedule, by_approval])
 async def test_a_start_after_a_kill_records_the_change_that_it_completes(tmp_path, monkeypatch, way):
     """A copy of the folder after a rename is what a kill there would leave."""
     live, copies, rename = tmp_path / "live", [], Path.rename

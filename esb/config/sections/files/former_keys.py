@@ -16,12 +16,17 @@ RENAMED_KEYS: Final[Mapping[tuple[str, ...], str]] = {
 """The place of each key that an earlier release has accepted, and its present name."""
 RENAMED_SOURCE_VALUES: Final = {("order", "name"): "path"}
 """Each option of a source with a value that an earlier release has accepted, and the present value."""
+FORM_KEYS: Final = ("editors", "approvers")
+"""The keys that gave a template a form on the web page."""
 STRICT_KEY: Final = "strict"
 """A key of `[defaults]` and of routes that has no effect. Every new project of 1.0 has it."""
 
 
 def rename_former_keys(values: dict[str, Any]) -> None:
-    """Renames these keys and values in the parsed values of one stored file."""
+    """Renames these keys and values in the parsed values of one stored file, and removes the keys of forms."""
+    for template in _find_tables(values, ("template", ANY_NAME)):
+        for key in FORM_KEYS:
+            template.pop(key, None)
     for (*path, former), present in RENAMED_KEYS.items():
         for section in _find_tables(values, path):
             if former in section:

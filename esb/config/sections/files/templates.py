@@ -9,7 +9,6 @@ from typing import Any, Final
 import msgspec
 from msgspec import NODEFAULT
 
-from esb.config.sections.access.users import is_person
 from esb.config.sections.files.overlay import ComponentNames, overlay_values
 from esb.config.sections.option_values import leaves
 from esb.config.specs.components import Place
@@ -112,7 +111,6 @@ class RouteTemplates:
         spec = values.convert(value, TemplateSpec, place, self._diagnostics)
         if spec is None or not values.check_name(name, place, self._diagnostics):
             return None
-        self._check_users(spec, place)
         before = len(self._diagnostics.problems)
         for parameter in spec.params:
             if not _PARAMETER_NAME.fullmatch(parameter):
@@ -128,13 +126,6 @@ class RouteTemplates:
         presets = {key: one.default for key, one in spec.params.items() if one.default is not None}
         right = len(self._diagnostics.problems) == before
         return spec if right and self._check_parameters(spec, presets, (*place, "params"), preset=True) else None
-
-    def _check_users(self, spec: TemplateSpec, place: Place) -> None:
-        for key, names in (("editors", spec.editors), ("approvers", spec.approvers)):
-            for index, name in enumerate(names):
-                if not is_person(name, self._merged):
-                    message = f'{key}: there is no user "{name}"'
-                    self._diagnostics.add((*place, key, index), "E940", message, f"add [user.{name}]")
 
     def _check_parameters(
         self, spec: TemplateSpec, given: Mapping[str, Any], place: Place, *, preset: bool = False

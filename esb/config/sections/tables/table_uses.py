@@ -72,17 +72,16 @@ def _holidays(section: Mapping[str, Any], place: Place) -> Iterator[TableUse]:
         yield TableUse("holidays", options["table"], (*place, "except"), options)
 
 
-def _list_names(config: Config, uses: Sequence[TableUse]) -> Iterator[str]:
-    """Each name in the `editors` and `approvers` of tables and forms."""
-    sections = [use.options for use in uses] + [config.raw_values["template"][name] for name in config.templates]
-    for options, key in product(sections, ("editors", "approvers")):
-        yield from options.get(key, ())
+def _list_names(uses: Sequence[TableUse]) -> Iterator[str]:
+    """Each name in the `editors` and `approvers` of tables."""
+    for use, key in product(uses, ("editors", "approvers")):
+        yield from use.options.get(key, ())
 
 
 def check_table_rights(config: Config, diagnostics: Diagnostics) -> None:
     """Reports editors and approvers who are no users, or who could never change their table."""
     uses = [] if diagnostics.errors else list(find_table_uses(config))
-    check_listed_names(config, _list_names(config, uses), diagnostics)
+    check_listed_names(config, _list_names(uses), diagnostics)
     approved = {use.name for use in uses if use.options.get("approvers")}
     with_parts = {use.name for use in uses if use.options.get("templates")}
     for use in uses:

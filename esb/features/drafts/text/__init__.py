@@ -1,5 +1,5 @@
 """Checks configuration text that comes from people without access to the machine.
 
 `guard.py` limits the programs, secrets and files that a draft may name, and reads them with `outline.py`.
-`hidden_texts.py` hides secrets from the editor. `template_form.py` turns a form into a route.
+`hidden_texts.py` hides secrets from the editor.
 """
