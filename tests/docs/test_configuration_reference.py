@@ -167,6 +167,9 @@ BESIDE = {
     "topic": "[topic.x]\n{line}",
     "template": "[template.x]\nroute = {{}}\n{line}",
     "template route": "[template.x]\n{line}",
+    "template target": '[template.x]\nconnection = {{ http = "https://${{host}}" }}\n{line}',
+    "lookup templates": '[template.sftp]\ntarget = {{ memory = "${{name}}" }}\n'
+    '[lookup.x]\ncsv = "partners.csv"\nkey = "name"\n{line}',
     "template.params": "[template.x]\nroute = {{}}\nparams = {{ folder = {{ {line} }} }}",
     "template.params type": '[template.x]\nroute = {{}}\nparams = {{ folder = {{ default = "1h", {line} }} }}',
     "auth jwks": '[auth.x]\nissuer = "i"\naudience = "a"\n{line}',
@@ -208,6 +211,7 @@ BESIDE = {
 MEMBERS = '[target.erp1]\nmemory = "erp1"\n[target.erp2]\nmemory = "erp2"\n'
 SHEETS = {
     "products.csv": "sku,name,price\nA-1,Bolt,1.10\n",
+    "partners.csv": "name,template\nacme,sftp\n",
     "x.sql.csv": "sku\nA-1\n",
     "terms.csv": "country,total,discount\nDE,>= 100,5\n",
     "apart.csv": "sku;name\nA-1;Bolt\n",

@@ -563,6 +563,10 @@ def test_the_job_store_the_partners_id(reader: Reader) -> None:
     job(reader, "store-the-partners-id")
 
 
+def test_the_job_compare_two_data_sets(reader: Reader) -> None:
+    job(reader, "compare-two-data-sets")
+
+
 def test_the_job_legacy_program(reader: Reader) -> None:
     job(reader, "legacy-program")
 

@@ -226,6 +226,13 @@ APIS = {
         CUT_JSON,
         setup=[write("lookups/holidays.txt", file("lookups/holidays.txt").but("202", "201"))],
     ),
+    "compare-two-data-sets": edited(
+        Send("compare", given()),
+        ('"A"', '"D"'),
+        ("2}]", "2]"),
+        setup=[receiver(9001, b'[{"sku": "B", "price": 3}]')],
+        counted=["report"],
+    ),
     "crm-pages-and-upsert": Job(
         setup=[partners.crm, write("secrets/crm", literal("the consumer secret"))],
         good=[Send("leads", file("leads.csv").but(",,", ",Roe,").but("L-", "K-"))],
