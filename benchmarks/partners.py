@@ -22,11 +22,14 @@ from support.bus_process import BusProcess  # noqa: E402
 from support.waiting import until  # noqa: E402
 
 BARS = {
-    "seconds of processor time until the bus responds": 3.0,
-    "seconds of processor time until all partners are polled": None,
+    "seconds of processor time for the start": 3.0,
+    "seconds of processor time until all partners have logged in": None,
     "peak memory in MB": 250.0,
     "seconds for a new row": 2.0,
+    "seconds of processor time for that row": None,
 }
+STARTED = "next: esb status"
+"""The last line that a start logs. The admin API responds earlier, while sources are still being opened."""
 PASSWORD = "of-the-benchmark"
 TABLE = "partners.csv"
 CONFIG = """esb = 2
@@ -74,15 +77,13 @@ def write_project(folder: Path, host: str, host_key: str, count: int) -> list[di
     return rows
 
 
-async def add_row(bus: BusProcess, row: dict[str, str]) -> float:
-    """Adds a row as the page does. Returns the seconds that applying its draft takes."""
+async def add_row(bus: BusProcess, row: dict[str, str]) -> None:
+    """Adds a row as the page does. Applying its draft tests the login, and starts its target and its source."""
     status, draft = await bus.ask("/tables/edit", {"table": TABLE, "edits": [{"op": "put", "cells": row}]})
     assert status == 200, draft
     action = {"draft": draft["draft"]["id"], "revision": draft["draft"]["revision"], "reason": "a new partner"}
-    started = time.monotonic()
     status, applied = await bus.ask("/tables/apply", action)
-    assert status == 200, applied
-    return time.monotonic() - started
+    assert status == 200 and applied["state"] == "applied", applied
 
 
 async def measure(folder: Path, count: int) -> list[float]:
@@ -90,10 +91,10 @@ async def measure(folder: Path, count: int) -> list[float]:
     share = folder / "share"
     for name in ("in", "out"):
         (share / name).mkdir(parents=True)
-    polled: set[str] = set()
+    logged_in: set[str] = set()
 
     def serve_files(channel: asyncssh.SSHServerChannel[bytes]) -> asyncssh.SFTPServer:
-        polled.add(channel.get_extra_info("username"))
+        logged_in.add(channel.get_extra_info("username"))
         return asyncssh.SFTPServer(channel, chroot=bytes(share))
 
     key = asyncssh.generate_private_key("ssh-ed25519")
@@ -105,12 +106,15 @@ async def measure(folder: Path, count: int) -> list[float]:
         async with BusProcess(folder / "bus", fork=False).running() as bus:
             assert bus.process is not None
             pid = bus.process.pid
+            await until(lambda: STARTED in bus.tail())
             start_s = cpu_seconds(pid)
-            await until(lambda: len(polled) == count, seconds=600, pause=0.2)
-            polled_s = cpu_seconds(pid)
-            row_s = await add_row(bus, rows[-1])
-            await until(lambda: len(polled) > count)
-            return [start_s, polled_s, sum(peak_memory(pid)), row_s]
+            await until(lambda: len(logged_in) == count, seconds=600, pause=0.2)
+            logins_s = cpu_seconds(pid)
+            began = time.monotonic()
+            await add_row(bus, rows[-1])
+            row_s = time.monotonic() - began
+            assert rows[-1]["name"] in logged_in
+            return [start_s, logins_s, sum(peak_memory(pid)), row_s, cpu_seconds(pid) - logins_s]
 
 
 def main() -> int:

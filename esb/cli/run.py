@@ -135,7 +135,8 @@ def _start(place: Path | None, options: RunOptions, manager: ServiceManager) -> 
     select = restore_and_select if options.worker is None else select_config
     last_good = load_last_good(place) if options.again else None
     if last_good is None or last_good[0].errors:
-        selected = select(place, options.use_last_good)
+        with process_memory.building_config():
+            selected = select(place, options.use_last_good)
         config, registry, notice = select_by_findings(selected, options.use_last_good, broker)
     else:
         config, registry = last_good

@@ -191,16 +191,16 @@ class Config(Struct, frozen=True, kw_only=True, dict=True):
         among them."""
         return {**dict.fromkeys(self.bus.hide, "hidden"), **self.field_classes}
 
-    @property
+    @cached_property
     def folder(self) -> Path:
         """The folder of the main file. Relative paths start here."""
         return self.file.parent
 
     def folder_of(self, spec: ComponentSpec) -> Path:
         """The folder in which the relative paths of a component start."""
-        return self.folder / (spec.folder or "")
+        return self.folder if spec.folder is None else self.folder / spec.folder
 
-    @property
+    @cached_property
     def data_folder(self) -> Path:
         """The folder of the store."""
         return self.folder / self.bus.data

@@ -320,6 +320,8 @@ class ServerPool:
         self._logins.remove(slot)
         self._pools.logins[self._address] -= 1
         for pool in self._pools.pools.values():
+            if self._pools.logins[self._address] >= MAX_LOGINS:
+                break
             if pool is not self and pool._address == self._address:
                 pool._serve()
         self._serve()

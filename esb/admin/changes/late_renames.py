@@ -16,7 +16,6 @@ from esb.engine.register.losses import OrphanedState
 from esb.engine.register.matching import Register, RouteSources
 from esb.engine.register.naming import match_parts, read_known
 from esb.engine.register.saved_positions import SavedPositions
-from esb.engine.register.source_marks import marks_of
 from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import Problem, StoreError, as_blocking, format_answers
 from esb.message.source_names import source_name
@@ -55,7 +54,7 @@ def _list_unclaimed_keys(config: Config, known: Register) -> Iterator[tuple[Rout
     for route in config.routes.values():
         if route.name not in added or route.was or not _has_keys(route):
             continue
-        addresses = {marks_of(source).address for source in route.sources}
+        addresses = {source.marks.address for source in route.sources}
         for stored in removed:
             if any(entry.marks.address in addresses for entry in known.sources.get(stored, RouteSources()).present):
                 yield route, OrphanedState("route", stored, after[stored].name, {"keys": None})

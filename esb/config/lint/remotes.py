@@ -65,7 +65,7 @@ def find_unlisted_hosts(config: Config, registry: Registry, context_of: ContextO
 
 def list_secret_names(values: object) -> set[str]:
     """The secrets that the texts of a section or of options name."""
-    texts = (value for _, value in leaves(values, all_fields=True) if isinstance(value, str))
+    texts = [value for _, value in leaves(values, all_fields=True) if isinstance(value, str) and "secret:" in value]
     return {braced or bare for text in texts for braced, bare in REFERENCE.findall(text)}
 
 

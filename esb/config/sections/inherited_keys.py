@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from functools import lru_cache
 from typing import Any, Final
 
 import msgspec
@@ -111,7 +112,7 @@ class KeyMerge(msgspec.Struct, frozen=True):
         Tables are merged key by key; any other own value replaces the inherited one. `false` removes a key, unless it
         is a value for one of the `adapters`.
         """
-        removed = _taken_back(own, lent) - {key for adapter in adapters for key in options_taking_false(adapter)}
+        removed = _taken_back(own, lent) - {key for item in adapters for key in options_taking_false(item.options)}
         result = {key: item for key, item in {**lent, **own}.items() if key not in removed}
         for key in result.keys() & lent.keys():
             here = (*place, key)
@@ -139,11 +140,12 @@ def _taken_back(own: Mapping[str, Any], lent: Mapping[str, Any]) -> set[str]:
     return {key for key, item in lent.items() if own.get(key) is False and not isinstance(item, bool)}
 
 
-def options_taking_false(adapter: Component[Any]) -> list[str]:
+@lru_cache(256)
+def options_taking_false(options: type[msgspec.Struct]) -> frozenset[str]:
     """The options for which `false` is a value, and may differ from the default."""
-    found = []
-    for field in fields_of(adapter.options):
+    found = set()
+    for field in fields_of(options):
         with suppress(msgspec.ValidationError):
             msgspec.convert(False, field.type, dec_hook=decode_option)
-            found.append(field.encode_name)
-    return found
+            found.add(field.encode_name)
+    return frozenset(found)

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from functools import cache
-from typing import Any, get_args
+from typing import Any, Final, get_args
 
 import msgspec
 from msgspec import Struct
 
 from esb.plugin.option_types import DateFormat, Expression, Secret, Template
+
+_CONTAINERS: Final = (dict, list, tuple, Struct)
 
 
 def leaves(
@@ -17,19 +19,25 @@ def leaves(
 ) -> Iterator[tuple[tuple[str | int, ...], Any]]:
     """Every single value of a section or list, with its path of keys. Without `all_fields`, only those fields of a
     Struct are visited that may hold an expression, a template or a secret."""
-    if isinstance(value, Struct):
-        names = zip(value.__struct_fields__, value.__struct_encode_fields__, strict=True)
-        fields = names if all_fields else _text_fields(type(value))
-        for name, encoded in fields:
-            yield from leaves(getattr(value, name), (*path, encoded), all_fields=all_fields)
-    elif isinstance(value, dict):
-        for key, item in value.items():
+    if not isinstance(value, _CONTAINERS):
+        if path:
+            yield path, value
+        return
+    for key, item in _list_items(value, all_fields=all_fields):
+        if isinstance(item, _CONTAINERS):
             yield from leaves(item, (*path, key), all_fields=all_fields)
-    elif isinstance(value, (list, tuple)):
-        for index, item in enumerate(value):
-            yield from leaves(item, (*path, index), all_fields=all_fields)
-    elif path:
-        yield path, value
+        else:  # a generator for each single value would double the time
+            yield (*path, key), item
+
+
+def _list_items(container: Any, *, all_fields: bool) -> Iterable[tuple[str | int, Any]]:
+    if isinstance(container, dict):
+        return container.items()
+    if not isinstance(container, Struct):
+        return enumerate(container)
+    if all_fields:
+        return zip(container.__struct_encode_fields__, msgspec.structs.astuple(container), strict=True)
+    return [(key, getattr(container, name)) for name, key in _text_fields(type(container))]
 
 
 @cache

@@ -48,5 +48,7 @@ def with_fixed_folders(config: Config) -> Config:
 
 def _leaves_project(config: Config, target: TargetSpec) -> bool:
     folder = Path(target.main_value.replace("\0", ""))
+    if folder.parts[:1] != ("..",):
+        return False
     reached = Path(os.path.relpath(config.folder_of(target).resolve() / folder, config.folder.resolve()))
-    return folder.parts[:1] == reached.parts[:1] == ("..",)
+    return reached.parts[:1] == ("..",)

@@ -5,12 +5,14 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable, Mapping
 from datetime import date
+from functools import cached_property
 from pathlib import Path
 from typing import Any, Literal
 
 from msgspec import Struct
 
 from esb.config.policies.opening_hours import OpeningHours
+from esb.config.specs.fingerprints import Marks, compute_digest, stated_fields
 from esb.errors import OptionError
 from esb.message.part_names import NO_NAMES, Names
 from esb.plugin.component import BusOption, Component, Trait
@@ -104,7 +106,7 @@ class ComponentSpec(Struct, frozen=True, kw_only=True):
         return tuple(self.names.stored("target", name) for name in self.component.targets(self.options))
 
 
-class SourceSpec(ComponentSpec, frozen=True, kw_only=True):
+class SourceSpec(ComponentSpec, frozen=True, kw_only=True, dict=True):
     """One item of `from` that is a component. `{ route = true }` is no SourceSpec: see `RouteSpec.from_route`."""
 
     once: Template | None = None
@@ -138,6 +140,22 @@ class SourceSpec(ComponentSpec, frozen=True, kw_only=True):
     def locations(self) -> tuple[Location, ...]:
         """The locations that it declares to read."""
         return () if self.component.locations is None else tuple(self.component.locations(self.options))
+
+    @cached_property
+    def marks(self) -> Marks:
+        """The fingerprints by which the register recognises it."""
+        kind = self.component.name
+        address = (kind, self.name or (self.main_value, self.locations))
+        options = (kind, self.name, self.options, self.auth)
+        other_options = stated_fields(self.options)
+        other_options.pop(self.component.main, None)
+        return Marks(
+            kind,
+            settings=compute_digest((options, self.every, self.node)),
+            options=compute_digest(options),
+            address=compute_digest(address),
+            other_options=compute_digest((kind, self.name, other_options)),
+        )
 
     @property
     def runs_on_one_node(self) -> bool:

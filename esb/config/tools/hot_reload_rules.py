@@ -102,11 +102,11 @@ def _may_miss_secret(before: Config, after: Config, spec: ComponentSpec) -> bool
     A variable may name a signing key, and a plugin that is not trusted any secret. A new secret is meant for the
     sections that name it, if there are any.
     """
-    if before.secrets == after.secrets:
+    if spec.component.trusted and "hmac(" not in str(spec.options):
         return False
     changed = {name for name, _ in after.secrets.items() - before.secrets.items()}
-    if spec.component.trusted:
-        return any(name.startswith(SIGNING_PREFIX) for name in changed) and "hmac(" in str(spec.options)
+    if spec.component.trusted or not changed:
+        return any(name.startswith(SIGNING_PREFIX) for name in changed)
     return not changed.isdisjoint(before.secrets) or not changed <= list_secret_names(after.raw_values)
 
 

@@ -21,7 +21,8 @@ def used_sections(config: Config, route: RouteSpec, files: Mapping[str, bytes]) 
     A lookup whose name is computed may be any lookup.
     """
     places = set(used_places(config, route))
-    of_targets = [step for item in config.targets.values() if item.place[:2] in places for step in item.do]
+    targets = config.find_targets(config.names.stored("target", str(at[1])) for at in places if at[0] == "target")
+    of_targets = [step for target in targets for step in target.do]
     steps = *steps_of(route, config.targets), *with_inner_steps(of_targets)
     decisions = {step.effect.decision for step in steps}
     places |= {("decision", name) for name in decisions if name}

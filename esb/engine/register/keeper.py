@@ -15,10 +15,10 @@ import msgspec
 from msgspec.structs import replace
 
 from esb.config.model import Config
+from esb.config.specs.fingerprints import Marks
 from esb.engine.cluster import Cluster
 from esb.engine.register.matching import (
     REGISTER_OWNER,
-    Marks,
     Register,
     RouteSources,
     decode_register,

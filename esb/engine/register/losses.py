@@ -17,7 +17,6 @@ from esb.config.specs.routes import RouteSpec
 from esb.config.specs.targets import TargetSpec
 from esb.config.ways import ways_of
 from esb.engine.register.matching import Register, RouteSources
-from esb.engine.register.source_marks import marks_of
 from esb.engine.store.memory_kinds import MEMORY_KINDS
 from esb.message.part_names import PartKind
 from esb.message.source_names import source_name
@@ -206,5 +205,5 @@ def _parts_of(kind: PartKind, config: Config) -> Mapping[str, RouteSpec | Target
 
 def _addresses_of(spec: RouteSpec | TargetSpec) -> set[str]:
     if isinstance(spec, RouteSpec):
-        return {marks_of(source).address for source in spec.sources}
+        return {source.marks.address for source in spec.sources}
     return {f"{spec.component.name} {spec.main_value}"}

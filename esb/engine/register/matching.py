@@ -14,24 +14,11 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.config.specs.fingerprints import Marks
 from esb.engine.register.name_matching import Naming, merge_names
 
 REGISTER_OWNER: Final = "register"
 """The register is saved as the checkpoint of this name, so that workers share it and a backup has it."""
-
-
-class Marks(Struct, frozen=True):
-    """The fingerprints by which a source is recognised after a change of the configuration.
-
-    All but `kind` are digests. `settings` covers all that is written, `options` the component's own part of that, and
-    `other_options` that part without the address.
-    """
-
-    kind: str
-    settings: str
-    options: str
-    address: str
-    other_options: str = ""
 
 
 class RegisteredSource(Struct, frozen=True):

@@ -23,7 +23,7 @@ from esb.engine.register.source_inputs import (
     leaves_files,
     needs_position,
 )
-from esb.engine.register.source_marks import marks_of, match_config, number_both, with_numbers
+from esb.engine.register.source_marks import match_config, number_both, with_numbers
 from esb.message.source_names import source_name
 from esb.plugin.registry import Registry
 
@@ -87,7 +87,7 @@ def forecast_sources(
 
 def _list_sources(config: Config, route: str) -> list[ConfiguredSource]:
     named = config.named_sources(route).items()
-    return [ConfiguredSource(route, name, marks_of(spec), spec) for name, spec in named]
+    return [ConfiguredSource(route, name, spec.marks, spec) for name, spec in named]
 
 
 class _Change:
@@ -116,7 +116,7 @@ class _Change:
         is_stopped = route in self._after.stopped_routes
         if is_stopped and self._has_run(route):
             return
-        sources = [source for source in self._new.values() if source.route == route]
+        sources = _list_sources(self._after, route)
         known = self._register.sources.get(route, RouteSources())
         matches = find_matches(known, [source.marks for source in sources])
         for place, source in enumerate(sources):

@@ -14,7 +14,8 @@ from msgspec import Struct
 from esb.clock import SystemClock
 from esb.config.model import Config
 from esb.config.specs.components import SourceSpec
-from esb.engine.register.matching import Marks, Rule, find_rule
+from esb.config.specs.fingerprints import Marks
+from esb.engine.register.matching import Rule, find_rule
 from esb.engine.routing.component_services import BusServices
 from esb.errors import EsbError
 from esb.plugin.declarations.location import Location

@@ -1,18 +1,11 @@
-"""Describes the sources of a configuration for the register, and gives them the numbers that it has for them. Pure."""
+"""Gives the sources of a configuration the numbers that the register has for them. Pure."""
 
 from __future__ import annotations
 
-import hashlib
-from collections.abc import Mapping
-from functools import lru_cache
-
-import msgspec
-from msgspec import Struct
-from msgspec.structs import FieldInfo, fields, replace
+from msgspec.structs import replace
 
 from esb.config.model import Config
-from esb.config.specs.components import SourceSpec
-from esb.engine.register.matching import Marks, Register, match
+from esb.engine.register.matching import Register, match
 
 
 def match_config(register: Register, config: Config) -> Register:
@@ -21,7 +14,7 @@ def match_config(register: Register, config: Config) -> Register:
     A stopped route is left as it is, because it may lack some sources.
     """
     wanted = {
-        name: [marks_of(source) for source in route.sources]
+        name: [source.marks for source in route.sources]
         for name, route in config.routes.items()
         if route.sources and name not in config.stopped_routes
     }
@@ -46,56 +39,3 @@ def number_both(register: Register, before: Config, after: Config) -> tuple[Conf
     earlier = match_config(register, before)
     later = match_config(earlier, after)
     return with_numbers(before, earlier), with_numbers(after, later), later
-
-
-def marks_of(source: SourceSpec) -> Marks:
-    """Computes the fingerprints by which the register recognises a source."""
-    kind = source.component.name
-    address = (kind, source.name or (source.main_value, source.locations))
-    options = (kind, source.name, source.options, source.auth)
-    settings = (options, source.every, source.node)
-    other_options = _stated_fields(source.options)
-    other_options.pop(source.component.main, None)
-    return Marks(
-        kind,
-        settings=_digest(settings),
-        options=_digest(options),
-        address=_digest(address),
-        other_options=_digest((kind, source.name, other_options)),
-    )
-
-
-def _digest(value: object) -> str:
-    return hashlib.sha256(ascii(_as_texts(value)).encode()).hexdigest()[:16]
-
-
-def _as_texts(value: object) -> object:
-    """Converts a value into nested lists of texts that are the same in each process, for hashing."""
-    if isinstance(value, Struct):
-        return _as_texts(_stated_fields(value))
-    if isinstance(value, Mapping):
-        return sorted(map(_as_texts, value.items()), key=ascii)
-    if isinstance(value, (set, frozenset)):
-        return sorted(map(_as_texts, value), key=ascii)
-    if isinstance(value, (list, tuple)):
-        return list(map(_as_texts, value))
-    return str(value)
-
-
-@lru_cache(256)
-def _fields_of(kind: type[Struct]) -> tuple[FieldInfo, ...]:
-    """Returns the fields of a Struct class. It is cached, because msgspec evaluates the annotations of the class at
-    each call.
-    """
-    return fields(kind)
-
-
-def _stated_fields(options: Struct) -> dict[str, object]:
-    """Returns the options that differ from their defaults, so that a release with a further option keeps the digest."""
-    stated = {}
-    for field in _fields_of(type(options)):
-        default = field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
-        value = getattr(options, field.name)
-        if value != default:
-            stated[field.encode_name] = value
-    return stated

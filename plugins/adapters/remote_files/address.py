@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import posixpath
+from functools import lru_cache
 from typing import Final
 from urllib.parse import unquote, urlsplit
 
@@ -49,6 +50,7 @@ class Address(Struct, frozen=True):
         return f"{self.scheme}://{self.user}@{self.server}/{self.folder.lstrip('/')}"
 
 
+@lru_cache(2048)
 def parse_address(url: str, schemes: tuple[str, ...], *, implicit: bool = False, user: str = "") -> Address:
     """Parses and checks the URL of a folder on a server.
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from esb.engine.register.matching import Marks, Register, find_renumbered, match, merge
+from esb.config.specs.fingerprints import Marks
+from esb.engine.register.matching import Register, find_renumbered, match, merge
 
 
 def marks(word: str) -> Marks:

@@ -89,8 +89,9 @@ def check_row_secrets(config: Config, components: ComponentNames, diagnostics: D
         message = f'a target is like "{name}", so it would follow the cells of this row with its own secrets'
         report_cell(config.rows[name], "name", message, "choose another name, or remove that like", diagnostics)
     values: Any = config.raw_values
+    gaps_of_templates = {name: list_gaps(spec.parts) for name, spec in config.row_templates.items()}
     for row in config.rows.values():
-        for place, gaps in _list_users(config, row).items():
+        for place, gaps in _list_users(config, row, gaps_of_templates[row.template]).items():
             section = reduce(getitem, place, values)
             adapters = _list_adapters(place, section, components)
             servers = [gap for gap in gaps if _decides_server(gap, row, adapters, config)]
@@ -110,12 +111,13 @@ def _check_shared_locations(config: Config, diagnostics: Diagnostics) -> None:
             report_cell(owners[secret], "name", message, "choose another name", diagnostics)
 
 
-def _list_users(config: Config, row: RowSpec) -> dict[Place, list[Gap]]:
+def _list_users(config: Config, row: RowSpec, gaps: list[Gap]) -> dict[Place, list[Gap]]:
     """Returns the placeholders that shape each source, target and step of a row, and each use of its connection."""
-    spec = config.row_templates[row.template]
     users: dict[Place, list[Gap]] = {}
-    for gap in list_gaps({"target": spec.target, "route": spec.route}):
+    for gap in gaps:
         kind, *inner = gap.path
+        if kind == CONNECTION:
+            continue
         if "do" in inner[:-2]:
             length = max(at for at, part in enumerate(inner[:-2]) if part == "do") + 2
         elif kind == "target":
@@ -125,9 +127,9 @@ def _list_users(config: Config, row: RowSpec) -> dict[Place, list[Gap]]:
         else:
             continue
         users.setdefault((kind, row.name, *inner[:length]), []).append(gap)
-    uses = config.connections[row.name].uses if spec.connection else ()
+    uses = config.connections[row.name].uses if CONNECTION in row.kinds else ()
     for use in uses:
-        users.setdefault(use, []).extend(list_gaps({CONNECTION: spec.connection}))
+        users.setdefault(use, []).extend(gap for gap in gaps if gap.path[0] == CONNECTION)
     return users
 
 
