@@ -112,7 +112,7 @@ class KeyMerge(msgspec.Struct, frozen=True):
         Tables are merged key by key; any other own value replaces the inherited one. `false` removes a key, unless it
         is a value for one of the `adapters`.
         """
-        removed = _taken_back(own, lent) - {key for item in adapters for key in options_taking_false(item.options)}
+        removed = _taken_back(own, lent) - {key for adapter in adapters for key in options_taking_false(adapter)}
         result = {key: item for key, item in {**lent, **own}.items() if key not in removed}
         for key in result.keys() & lent.keys():
             here = (*place, key)
@@ -140,9 +140,14 @@ def _taken_back(own: Mapping[str, Any], lent: Mapping[str, Any]) -> set[str]:
     return {key for key, item in lent.items() if own.get(key) is False and not isinstance(item, bool)}
 
 
-@lru_cache(256)
-def options_taking_false(options: type[msgspec.Struct]) -> frozenset[str]:
+def options_taking_false(adapter: Component[Any]) -> frozenset[str]:
     """The options for which `false` is a value, and may differ from the default."""
+    options: type[msgspec.Struct] = adapter.options
+    return _fields_taking_false(options)
+
+
+@lru_cache(256)
+def _fields_taking_false(options: type[msgspec.Struct]) -> frozenset[str]:
     found = set()
     for field in fields_of(options):
         with suppress(msgspec.ValidationError):

@@ -31,6 +31,8 @@ def compute_digest(value: object) -> str:
 
 def _as_texts(value: object) -> object:
     """Converts a value into nested lists of texts that are the same in each process, for hashing."""
+    if isinstance(value, str):
+        return str(value)
     if isinstance(value, Struct):
         return _as_texts(stated_fields(value))
     if isinstance(value, Mapping):

@@ -172,7 +172,9 @@ class SourceMap:
         return found
 
     def _nearest(self, place: Place) -> Place | None:
-        return next((place[:length] for length in range(len(place), 0, -1) if place[:length] in self._locations), None)
+        while place and place not in self._locations:
+            place = place[:-1]
+        return place or None
 
     def folder(self, place: Place) -> Path:
         """The folder that relative paths at a place are resolved against."""

@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import astuple, replace
+from msgspec.structs import replace
 
+from esb.config.lint.remotes import list_secret_names
 from esb.config.model import Config
+from esb.config.sections.option_values import leaves
 from esb.config.specs.access import AuthSpec
 from esb.config.specs.components import SourceSpec
 from esb.config.specs.targets import TargetSpec
-from esb.expressions.secret_references import REFERENCE
 from esb.plugin.context import Context
 from esb.plugin.declarations.remote import Remote
 
@@ -44,7 +45,7 @@ class Account(Struct, frozen=True):
         return cls(
             servers=frozenset(servers or [address]),
             users=frozenset(str(user) for user in users if user),
-            secrets=_find_secrets(settings),
+            secrets=frozenset(list_secret_names(settings)),
         )
 
 
@@ -72,25 +73,6 @@ def _sends_only_keys(account: Account, address: str, options: object, auth: Auth
     if auth is not None and (auth.kind in ("basic", "ntlm") or auth.base is not None):
         return False
     headers = getattr(options, "headers", None)
-    if account.users or any(text.lower().startswith("basic ") for text in _list_texts(headers)):
+    if account.users or any(str(text).lower().startswith("basic ") for _, text in leaves([headers], all_fields=True)):
         return False
-    return account.secrets <= _find_secrets([address, headers, auth])
-
-
-def _find_secrets(settings: object) -> frozenset[str]:
-    """Returns the names of all secrets that the settings refer to."""
-    references = [found for text in _list_texts(settings) for found in REFERENCE.finditer(text)]
-    return frozenset(found["braced"] or found["bare"] for found in references)
-
-
-def _list_texts(value: object) -> Iterator[str]:
-    match value:
-        case str():
-            yield value
-        case Struct():
-            yield from _list_texts(astuple(value))
-        case Mapping():
-            yield from _list_texts(list(value.values()))
-        case list() | tuple():
-            for item in value:
-                yield from _list_texts(item)
+    return account.secrets <= list_secret_names([address, headers, auth])

@@ -65,6 +65,15 @@ c = { from = { route = true }, to = ["either"] }
 
 @pytest.mark.parametrize(
     ("source", "target"),
+    [('file = "in/a/b"', 'file = "in/{message.id}/b"'), ('file = "in", recursive = true', 'file = "in/a/b"')],
+)
+def test_a_circle_is_named_when_a_pattern_begins_above_the_other_folder(source, target):
+    text = f'[target]\nback = {{ {target} }}\n[route.a]\nfrom = {{ {source} }}\nto = ["back"]\n'
+    assert len(warnings(text)) == 1
+
+
+@pytest.mark.parametrize(
+    ("source", "target"),
     [
         ('amqp = "amqp://h", queue = "in"', 'amqp = "amqp://h", routing_key = "{source.reply_to}"'),
         ('stomp = "stomp://h", queue = "in"', """stomp = "stomp://h", queue = '{source["reply_to"]}'"""),

@@ -144,7 +144,7 @@ class Connections:
         if place[0] == "lookup":
             given, address = _for_lookup(given, address, own), "url"
         # Any other `false` has already removed a key of `like`, or of the file below an environment.
-        may_be_false = {*given.keys() - {address}, *NOT_INHERITED, *options_taking_false(adapter.options)}
+        may_be_false = {*given.keys() - {address}, *NOT_INHERITED, *options_taking_false(adapter)}
         own = {key: item for key, item in own.items() if item is not False or key in may_be_false}
         added = {key: own.pop(key) for key in (address, *keys.PATH_KEYS - _option_keys(adapter)) if key in own}
         if address in given:

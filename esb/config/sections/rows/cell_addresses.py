@@ -31,8 +31,9 @@ def check_addresses(
     Only the first such field of each address is reported. Beside a connection, the keys of the `adapters` hold a path.
     """
     marks = {**known} | {name: f"${{{name}}}" for name in given}
-    with_connection = {path[:-1] for path, _ in leaves(values) if path[-1] == CONNECTION}
-    for path, written in leaves(values):
+    texts = list(leaves(values))
+    with_connection = {path[:-1] for path, _ in texts if path[-1] == CONNECTION}
+    for path, written in texts:
         if "${" not in str(written):
             continue
         text = str(fill_placeholders(written, marks))

@@ -41,6 +41,7 @@ class RowParts:
         self._adapters = {name for kind, name in components if kind in ("source", "target")}
         self._secrets = list_row_secrets(merged)
         self._gaps = {name: list_gaps(spec.parts) for name, spec in templates.row_specs.items()}
+        self._named_secrets = {name: list_secret_names(spec.parts) for name, spec in templates.row_specs.items()}
         self._sections = {kind: _copy_section(merged, kind) for kind in (*PART_KINDS, "secrets")}
         self.rows: dict[str, RowSpec] = {}
 
@@ -67,7 +68,7 @@ class RowParts:
 
     def _add_row(self, row: RowSpec) -> None:
         parts = self._templates.row_specs[row.template].parts
-        used = {name: self._secrets[name] for name in sorted(list_secret_names(parts) & self._secrets.keys())}
+        used = {name: self._secrets[name] for name in sorted(self._named_secrets[row.template] & self._secrets.keys())}
         secrets = {name_of_secret(name, row.name): location for name, location in used.items()}
         row = replace(row, secrets=secrets, kinds=tuple(parts))
         if not self._check_row(row):
