@@ -106,7 +106,7 @@ async def measure(folder: Path, count: int) -> list[float]:
         async with BusProcess(folder / "bus", fork=False).running() as bus:
             assert bus.process is not None
             pid = bus.process.pid
-            await until(lambda: STARTED in bus.tail())
+            await until(lambda: STARTED in bus.tail(), pause=0.01)
             start_s = cpu_seconds(pid)
             await until(lambda: len(logged_in) == count, seconds=600, pause=0.2)
             logins_s = cpu_seconds(pid)
