@@ -133,6 +133,7 @@ bench: $(DEV)
 	$(PY) benchmarks/adapters.py
 	$(PY) benchmarks/change.py
 	$(PY) benchmarks/reloads.py
+	$(PY) benchmarks/partners.py
 	$(PY) benchmarks/decisions.py
 	$(PY) benchmarks/new_map.py
 	$(PY) benchmarks/rounds.py
