@@ -106,6 +106,9 @@ def _find_trouble(connection: ConnectionStatus, problems: Sequence[PageProblem])
 
 def _find_use(connection: ConnectionStatus, status: BusStatus, page_request: PageRequest) -> State:
     """Returns the state of a connection without a problem, by its last use."""
+    targets = (item for item in status["targets"] if f"target.{item['name']}" in connection["parts"])
+    if any(item.get("failed", "") > item.get("answered", "") for item in targets):
+        return State("attention", "the last delivery has failed")
     last = connection.get("last_success")
     if last and page_request.site.now() - datetime.fromisoformat(last).timestamp() < IDLE_AFTER_S:
         return State("ok", "ok")

@@ -9,10 +9,23 @@ from support.page_bus import open_page_bus
 from support.partner_rows import CONFIG, FILES, ROWS
 from support.users import USERS
 
-from esb import Awaited
+from esb import Awaited, MaybeSent
 from esb.features.counters.awaited import Sending
 from esb.features.counters.owner import CounterClient
 from esb.features.counters.requests import Expect
+
+
+async def test_a_partner_whose_last_delivery_has_failed_is_not_called_unused(tmp_path):
+    text = HEAD.format(port=1) + partner_text("BOLT", "https://as2.example.org/")
+    async with open_page_bus(tmp_path, text, key_files()) as bus:
+        bus.harness.targets["bolt"].answer(
+            MaybeSent("the receipt has another signature", code="D803", is_answered=True)
+        )
+        for has_failed in (True, False):
+            await bus.harness.send("to_bolt", b"an invoice")
+            await bus.harness.settled()
+            page = await bus.text("/ui/connections/bolt")
+            assert ("the last delivery has failed" in page, "not used since" in page) == (has_failed, False)
 
 
 async def test_a_partner_has_its_traffic_acknowledgements_held_items_and_certificates_on_one_page(tmp_path):
