@@ -1,11 +1,11 @@
-"""The ends of the certificates that sources and targets name in their own options, such as those of AS2."""
+"""The certificates that sources and targets name in their own options, such as those of AS2."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable
 from contextlib import suppress
-from typing import TypedDict
+from typing import TYPE_CHECKING, TypedDict, cast
 
 from esb.admin.api.merge_rules import Earliest, Identity
 from esb.admin.control_bus import ControlBus
@@ -13,7 +13,12 @@ from esb.admin.plain_values import format_time
 from esb.admin.request_parsing import check_name
 from esb.admin.request_types import ConnectionRequest
 from esb.config.specs.components import ComponentSpec
+from esb.engine.routing.component_services import BusServices
 from esb.errors import EsbError
+from esb.redaction import one_line
+
+if TYPE_CHECKING:
+    from cryptography.x509 import Certificate
 
 
 class NamedCertificate(TypedDict):
@@ -37,6 +42,29 @@ def read_certificate_ends(control: ControlBus, adapters: Iterable[ComponentSpec]
             with suppress(EsbError):  # the source or target reports that itself
                 ends |= spec.component.certificate_ends(spec.options, control.bus.services.context(spec, "admin"))
     return ends
+
+
+def describe_peer_certificates(services: BusServices, row: str) -> list[str]:
+    """Returns the subject, fingerprint and end of each certificate that a row trusts. It reads files, but no secret.
+
+    The `check_files` of a shipped adapter with certificates returns those of its peer.
+    """
+    certificates: list[Certificate] = []
+    for spec in services.config.adapters:
+        component = spec.component
+        if spec.place[1] == row and component.trusted and component.certificate_ends and component.check_files:
+            with suppress(EsbError):  # the check of the configuration reports that
+                found = component.check_files(spec.options, services.context(spec, "admin"))
+                certificates += cast("list[Certificate]", found)
+    return [_describe(certificate) for certificate in dict.fromkeys(certificates)]
+
+
+def _describe(certificate: Certificate) -> str:
+    from cryptography.hazmat.primitives.hashes import SHA256
+
+    subject = one_line(certificate.subject.rfc4514_string(), 200)
+    fingerprint = certificate.fingerprint(SHA256()).hex(":").upper()
+    return f'"{subject}" (SHA-256 {fingerprint}, ends {certificate.not_valid_after_utc.date()})'
 
 
 async def list_certificates(control: ControlBus, request: ConnectionRequest) -> CertificateList:

@@ -16,6 +16,7 @@ from esb.admin.monitoring.notice_entries import notice_information, notice_probl
 from esb.admin.monitoring.private_folders import private_folder_problems
 from esb.admin.monitoring.source_problems import (
     list_hanging_polls,
+    list_refused_partners,
     list_source_information,
     list_source_problems,
     with_source_notices,
@@ -120,6 +121,7 @@ async def list_problems(control: ControlBus) -> list[ProblemJson]:
         *_reading_problems(control),
         *occupancy_problems(control),
         *list_hanging_polls(control),
+        *list_refused_partners(control),
         *await list_source_problems(control),
         *await certificate_problems(control),
         *[problem for part in call_hook(esb_status) for problem in await part.problems(control)],

@@ -1,4 +1,4 @@
-"""The problems of sources for the status: polls that hang, and stored ones such as rejected files."""
+"""The problems of sources for the status: polls that hang, refused partners, and stored ones such as rejected files."""
 
 from __future__ import annotations
 
@@ -6,6 +6,8 @@ from collections import Counter
 from typing import Final, cast
 
 from esb.admin.control_bus import ControlBus
+from esb.admin.held.troubles import describe_code
+from esb.admin.plain_values import format_time
 from esb.admin.serializers import InformationJson, ProblemJson
 from esb.config.pseudonyms import build_mask
 from esb.engine.bus import Bus
@@ -15,6 +17,7 @@ from esb.engine.ingress.stored_problems import StoredProblem, read_problems
 MAX_PER_SOURCE: Final = 10
 TAKEOVER_S: Final = 60.0
 """Seconds after the start in which a process may still get its sources back."""
+REFUSAL_SHOWN_S: Final = 86_400.0
 
 
 async def list_source_problems(control: ControlBus) -> list[ProblemJson]:
@@ -55,6 +58,35 @@ def list_hanging_polls(control: ControlBus) -> list[ProblemJson]:
         for source in sources
         if source.watch is not None and source.watch.problem
     ]
+
+
+def list_refused_partners(control: ControlBus) -> list[ProblemJson]:
+    """The sources of single partners that have refused a request since their last message.
+
+    Anybody can cause this, so it is not stored, and the bus stays ready. For a source with many callers, a refusal is
+    no problem.
+    """
+    bus = control.bus
+    if bus is None:
+        return []
+    problems: list[ProblemJson] = []
+    for name, route, spec in sources_of(control.config):
+        last = bus.services.gate.last_refusals.get(name)
+        since = max(bus.services.last_reads.get(name, 0.0), control.current_time - REFUSAL_SHOWN_S)
+        if last is None or last.at < since or route.off:
+            continue
+        shown = control.names.shown("route", route.name)
+        if shown in control.config.rows or "evidence" in spec.traits:
+            problem: ProblemJson = {
+                "component": name,
+                "state": "degraded",
+                "title": f"Route {shown} has refused a request in the name of its partner",
+                "reason": f"{last.code} {last.reason} (from {last.address}, at {format_time(last.at)})",
+                "trouble": describe_code(last.code),
+                "command": f"esb docs {last.code}",
+            }
+            problems.append(problem)
+    return problems
 
 
 async def list_source_information(control: ControlBus) -> list[InformationJson]:

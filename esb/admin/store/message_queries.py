@@ -14,7 +14,7 @@ from msgspec import Struct
 
 from esb.engine.store.encryption.statements import any_form, opened
 from esb.engine.store.journeys import MESSAGE, MessageRow, delivery_id, list_routes, message_row
-from esb.engine.store.outbox.accounting import IS_PROBE, PROBED_DELIVERIES, PROBED_MESSAGES
+from esb.engine.store.outbox.accounting import EVIDENCE_BOOK, IS_PROBE, PROBED_DELIVERIES, PROBED_MESSAGES
 from esb.engine.store.outbox.engine_queries import next_due
 from esb.engine.store.outbox.handed_over import count_by_target
 from esb.engine.store.outbox.rows import HELD_STATES, IS_HELD
@@ -46,8 +46,8 @@ ROUTE_FIGURES = f"""SELECT name, entry, n FROM account_total WHERE book = 'messa
 UNION ALL SELECT route, 'accepted', -count(*) FROM message WHERE {IS_PROBE} GROUP BY 1
 UNION ALL SELECT route, state, -count(*) FROM message WHERE {IS_PROBE} AND state <> 'open' GROUP BY 1, 2
 UNION ALL SELECT name, 'accepted', -n FROM account_total WHERE book = '{PROBED_MESSAGES}'
-UNION ALL SELECT name, entry, -n FROM account_total WHERE book = '{PROBED_MESSAGES}'"""
-"""Rows whose sums are the counts of each route, without probe messages."""
+UNION ALL SELECT name, entry, -n FROM account_total WHERE book IN ('{PROBED_MESSAGES}', '{EVIDENCE_BOOK}')"""
+"""Rows whose sums are the counts of each route, without probe messages and evidence."""
 TARGET_FIGURES = f"""SELECT name, sum(n) FROM (
 SELECT name, n FROM account_total WHERE book = 'deliveries' AND entry = 'delivered'
 UNION ALL SELECT d.target, -count(*) FROM message CROSS JOIN delivery d ON d.message = message.id

@@ -10,7 +10,15 @@ from contextlib import closing
 from msgspec import Struct
 
 from esb.admin.store.message_queries import QUEUE_STATES, nest_counts
-from esb.engine.store.outbox.accounting import CLOSED_STATES, HOUR_S, IS_PROBE, ORIGIN_ENTRIES, PROBED_MESSAGES, hour_of
+from esb.engine.store.outbox.accounting import (
+    CLOSED_STATES,
+    EVIDENCE_BOOK,
+    HOUR_S,
+    IS_PROBE,
+    ORIGIN_ENTRIES,
+    PROBED_MESSAGES,
+    hour_of,
+)
 from esb.engine.store.outbox.repairs import REPAIRS_BOOK
 from esb.engine.store.outbox.unsaved_counts import UNSAVED_BOOK
 from esb.engine.store.reader import as_of_one_moment
@@ -30,8 +38,10 @@ _TOTALS = f"SELECT name, sum(n) AS n FROM account_total WHERE book = 'messages' 
 _ACCEPTED = f"""SELECT name, (SELECT coalesce(sum(n), 0) FROM account a
 WHERE (a.book, a.name, a.entry) = (t.book, t.name, t.entry) AND hour >= :hour) AS n FROM account_total t
 WHERE book = 'messages' AND entry IN {_ORIGINS} AND name IN (SELECT value FROM json_each(:routes))"""
-_PROBES = f"""SELECT route, count(*) FROM message WHERE {IS_PROBE} AND accepted_at >= :hour * {HOUR_S} GROUP BY 1
-UNION ALL SELECT name, sum(n) FROM account WHERE book = '{PROBED_MESSAGES}' AND hour >= :hour GROUP BY 1"""
+_LEFT_OUT = f"""SELECT route, count(*) FROM message WHERE {IS_PROBE} AND accepted_at >= :hour * {HOUR_S} GROUP BY 1
+UNION ALL SELECT name, sum(n) FROM account WHERE book = '{PROBED_MESSAGES}' AND hour >= :hour GROUP BY 1
+UNION ALL SELECT name, sum(n) FROM account WHERE book = '{EVIDENCE_BOOK}' AND entry = 'done' AND hour >= :hour
+GROUP BY 1"""
 _COUNT_OPEN = f"sum(iif(entry IN {_ORIGINS}, n, iif(entry IN {CLOSED_STATES}, -n, 0)))"
 _OPEN = f"SELECT name, {_COUNT_OPEN} AS open FROM account_total WHERE book = 'messages' GROUP BY name HAVING open > 0"
 _OPEN_BY_HOUR = f"""SELECT hour, {_COUNT_OPEN} FROM account WHERE book = 'messages' AND name = ?
@@ -84,11 +94,11 @@ class AcceptedCounter:
         self._counts: dict[str, int] = {}
 
     def count(self, db: sqlite3.Connection, hour: int) -> dict[str, int]:
-        """The messages of each route in this hour and later. Probe messages are left out."""
+        """The messages of each route in this hour and later. Probe messages and evidence are left out."""
         with as_of_one_moment(db):  # totals, hours and probes must agree
             self._update(db, hour)
             counts = dict(self._counts)
-            for name, n in db.execute(_PROBES, {"hour": hour}):
+            for name, n in db.execute(_LEFT_OUT, {"hour": hour}):
                 counts[name] = counts.get(name, 0) - n
         return counts
 

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol, runtime_checkable
 from msgspec.structs import replace
 
 from esb.config.lint.linter import locate_option_error
+from esb.config.lint.named_files import locate_at_cell
 from esb.config.model import Config
 from esb.config.specs.components import ComponentSpec, Place, SourceSpec
 from esb.errors import OptionError, Problem
@@ -58,7 +59,8 @@ def read_component_files(config: Config, context_of: Callable[[ComponentSpec, st
             try:
                 result = spec.component.check_files(spec.options, context)
             except OptionError as error:
-                problems += locate_option_error(spec, error, config)
+                at_cell = locate_at_cell(config, spec.option_place((error.option,)), error.problems[0])
+                problems += [at_cell] if at_cell else locate_option_error(spec, error, config)
                 continue
             if isinstance(result, DescribedPeer):
                 peers[spec.place] = result

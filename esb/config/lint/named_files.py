@@ -8,6 +8,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
+from msgspec.structs import replace
+
 from esb.config.file_paths import overlay_path
 from esb.config.model import Config
 from esb.config.sections.option_values import leaves
@@ -29,10 +31,24 @@ def find_missing_files(config: Config) -> list[Problem]:
         path = folder / name.replace("\0", "")
         if not os.access(path, os.R_OK):
             state = "cannot be read" if os.path.lexists(path) else "does not exist"
-            message = f'{message_prefix(place)}"{name}" {state} on this machine'
             hint = "correct the path, which starts at the folder of the configuration"
-            problems.append(config.locate(place, Problem("W511", message, hint, severity="warning"), None))
+            problem = Problem("W511", f'"{name}" {state} on this machine', hint, severity="warning")
+            prefixed = replace(problem, message=message_prefix(place) + problem.message)
+            problems.append(locate_at_cell(config, place, problem) or config.locate(place, prefixed))
     return problems
+
+
+def locate_at_cell(config: Config, place: Place, problem: Problem) -> Problem | None:
+    """Returns the problem at the cell of a row, if that cell is the whole value at this place; else None."""
+    row = config.rows.get(str(place[1]))
+    location = None if config.source_map is None else config.source_map.location(place)
+    if row is None or location is None:
+        return None
+    written = dict(leaves(config.row_templates[row.template].parts, ("template", row.template))).get(location.path)
+    column = next((column for column in row.values if written == f"${{{column}}}"), None)
+    if column is None:
+        return None
+    return config.locate((*row.place, column), replace(problem, message=f"{column}: {problem.message}"))
 
 
 def warn_of_environment_path(spec: ComponentSpec, config: Config, diagnostics: Diagnostics) -> None:

@@ -13,7 +13,14 @@ from msgspec import Struct
 from esb.config.contracts.waivers import broken_rules
 from esb.engine.store.encryption.statements import opened
 from esb.engine.store.old_records import HOURLY_HOURS
-from esb.engine.store.outbox.accounting import IS_PROBE, PROBED_DELIVERIES, PROBED_MESSAGES, PRUNED_PREFIX, hour_of
+from esb.engine.store.outbox.accounting import (
+    EVIDENCE_BOOK,
+    IS_PROBE,
+    PROBED_DELIVERIES,
+    PROBED_MESSAGES,
+    PRUNED_PREFIX,
+    hour_of,
+)
 from esb.engine.store.outbox.rows import IS_HELD, unpack_values
 from esb.features.quality.daily_figures import BOOK, REFUSED
 from esb.features.report.buckets import DELAY_BOUNDS_S
@@ -123,6 +130,8 @@ def _count_entries(
             books[book][name]["pruned" if entry.startswith(PRUNED_PREFIX) else entry] += count
         elif book in probed:
             probed[book][0][name]["pruned"] -= count
+        elif book == EVIDENCE_BOOK:
+            routes[name][entry] -= count
         elif (book, entry) == (BOOK, REFUSED) and "." not in name:  # a name with a dot stands for one source
             routes[name][REFUSED] += count
     for book, name, state, count in (*entries, *stored_probes):

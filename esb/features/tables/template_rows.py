@@ -10,6 +10,7 @@ from esb.admin.changes.secret_addresses import record_addresses
 from esb.admin.changes.secret_trial import require_readable_secrets
 from esb.admin.changes.target_probe import probe_parts
 from esb.admin.changes.trial_components import require_listed_hosts
+from esb.admin.monitoring.adapter_certificates import describe_peer_certificates
 from esb.config.model import Config
 from esb.config.specs.components import ComponentSpec
 from esb.config.tools.row_changes import compare_template_rows
@@ -80,11 +81,16 @@ async def describe_rows(bus: Bus, config: Config) -> list[str]:
     running = bus.config
     counts, _ = await count_open_items(bus)
     owners = {(row.lookup, row.key): row.name for row in running.rows.values()}
+    services = bus.services.for_config(config, bus.registry)
     lines = []
     for change in compare_template_rows(running, config):
         first = change.sides[0]
         last = change.sides[-1]
         texts = [f"{change.name} {change.describe(Mask(()))}"]
+        old = await asyncio.to_thread(describe_peer_certificates, bus.services, first.name)
+        new = await asyncio.to_thread(describe_peer_certificates, services, last.name)
+        if new and new != old:
+            texts.append(f"trusts {' and '.join(new)}" + (f", was {' and '.join(old)}" if old else ""))
         owner = owners.get((last.lookup, last.key), first.name)
         if owner != first.name:
             texts.append(f"takes the key {last.key} from {owner}")

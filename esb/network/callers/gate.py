@@ -7,7 +7,7 @@ import logging
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Collection, Hashable
 from contextlib import asynccontextmanager
-from typing import Final
+from typing import Final, NamedTuple
 from weakref import WeakValueDictionary
 
 from esb.clock import Clock
@@ -44,6 +44,15 @@ LOG_PERIOD_S: Final = 10.0
 OUTAGE_SHOWN_S: Final = 600.0
 """Only a request finds out that a provider is back, so a failure is shown for this time at most."""
 _TOO_MANY: Final = "too many refused logins from this address"
+
+
+class RefusedCall(NamedTuple):
+    """A request that a source has refused."""
+
+    at: float
+    address: str
+    code: str
+    reason: str
 
 
 class Slowdown:
@@ -84,6 +93,8 @@ class Gate:
 
     def __init__(self, clock: Clock, *, delays: bool = True) -> None:
         self.refusals: Counter[str] = Counter()
+        self.last_refusals: dict[str, RefusedCall] = {}
+        """By the name of the source."""
         self.count_refusal: Callable[[str, str], None] = lambda route, code: None
         self.journal_refusal: Callable[[str, str, str, str], None] = lambda route, code, address, reason: None
         self._clock = clock
@@ -248,6 +259,7 @@ class Gate:
         route = _route_of(component)
         now = self._clock.now()
         self.refusals[route] += 1
+        self.last_refusals[component] = RefusedCall(now, address or "the socket", code, one_line(reason, 400))
         self.count_refusal(route, code)
         self.journal_refusal(route, code, address or "the socket", reason)
         since, lines = self._logged.get(route, (now, 0))

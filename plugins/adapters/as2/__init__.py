@@ -45,9 +45,9 @@ async def probe(options: As2Target, context: Context) -> str:
         return await probe_http(options.http_options, context)
 
 
-def _check_target_files(options: As2Target, context: Context) -> None:
-    read_certificates(options, context)
+def _check_target_files(options: As2Target, context: Context) -> object:
     find_receipt_url(options, context)
+    return read_certificates(options, context)
 
 
 def _calls(options: As2Options, context: Context) -> list[Remote]:

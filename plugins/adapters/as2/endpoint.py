@@ -11,11 +11,12 @@ from aiohttp import web
 from esb_plugins.adapters.as2.mime import unquote_name
 from esb_plugins.adapters.as2.options import As2Source
 from esb_plugins.adapters.http.serving.listener import Listener
+from esb_plugins.adapters.http.serving.login import Login, credentials_of
 from esb_plugins.adapters.http.serving.problems import RequestRefused, error_response
 from esb_plugins.adapters.http.serving.request import lowercase_headers
 from esb_plugins.adapters.http.source import shared_listener
 
-from esb import Closing, Context, EsbError, OptionError, one_line
+from esb import Closing, Context, EsbError, OptionError, Problem, one_line
 
 log = logging.getLogger("esb.as2")
 
@@ -31,12 +32,15 @@ class Endpoint:
     def __init__(self, listener: Listener) -> None:
         self.listener = listener
         self.partners: dict[tuple[str, str], Receive | None] = {}
+        self.logins: dict[tuple[str, str], Login] = {}
+        """Reports the refusals of each partner whose route runs."""
         self._strangers: set[tuple[str, str]] = set()
 
     async def handle(self, request: web.BaseRequest, parameters: dict[str, str]) -> web.Response:
         headers = lowercase_headers(request)
         try:
-            return await self._find_handler(headers)(request, headers)
+            handler = await self._find_handler(request, headers)
+            return await handler(request, headers)
         except RequestRefused as refused:
             return refused.response()
         except Exception as error:
@@ -44,22 +48,27 @@ class Endpoint:
                 log.exception("accepting a request failed")
             return error_response(error)
 
-    def _find_handler(self, headers: Mapping[str, str]) -> Receive:
+    async def _find_handler(self, request: web.BaseRequest, headers: Mapping[str, str]) -> Receive:
         """Raises RequestRefused for an unknown partner, and Closing for one whose route is stopped."""
         names = (unquote_name(headers.get("as2-from", "")), unquote_name(headers.get("as2-to", "")))
         if names not in self.partners:
-            self._log_stranger(names)
+            await self._report_stranger(names, credentials_of(request, headers).address)
             raise RequestRefused("A323", "no partner has these names in AS2-From and AS2-To")
         handler = self.partners[names]
         if handler is None:
             raise Closing("the route is stopped")
         return handler
 
-    def _log_stranger(self, names: tuple[str, str]) -> None:
-        if names not in self._strangers and len(self._strangers) < MAX_LOGGED_STRANGERS:
+    async def _report_stranger(self, names: tuple[str, str], address: str) -> None:
+        """Reports a refusal for the partner that one of the names means, or else logs it. Raises RequestRefused."""
+        them, us = (one_line(name, 128) for name in names)
+        reason = f'a request is refused: no source as2 has them = "{them}" and us = "{us}"'
+        meant = [login for name in names for known, login in self.logins.items() if known[0].lower() == name.lower()]
+        if meant:
+            await meant[0].report(address, Problem("A323", reason))
+        elif names not in self._strangers and len(self._strangers) < MAX_LOGGED_STRANGERS:
             self._strangers.add(names)
-            them, us = (one_line(name, 128) for name in names)
-            log.warning('A323 a request is refused: no source as2 has them = "%s" and us = "%s"', them, us)
+            log.warning("A323 %s", reason)
 
 
 async def _shared_endpoint(options: As2Source, context: Context) -> Endpoint:

@@ -36,7 +36,10 @@ class Keyring(Struct, frozen=True):
 def read_keyring(options: As2Options, context: Context) -> Keyring:
     """Reads the current keys. Raises OptionError, and SecretMissing."""
     ours = [_read_identity(context.secret(reference)) for reference in options.keys]
-    return Keyring(ours, read_certificates(options, context), options.legacy)
+    theirs = read_certificates(options, context)
+    if options.them != options.us and any(identity.certificate in theirs for identity in ours):
+        raise OptionError("certificate", "the partner's certificate is our own", f"ask {options.them} for its own")
+    return Keyring(ours, theirs, options.legacy)
 
 
 @lru_cache(maxsize=16)  # checking a private key is slow, and all partners have the same

@@ -60,6 +60,7 @@ class As2Receiver:
         names = (self._options.them, self._options.us)
         listener = self._endpoint.listener
         self._endpoint.partners[names] = lambda request, headers: self._receive(request, headers, accept)
+        self._endpoint.logins[names] = self._login
         try:
             await start_listener(listener, self._context)
             async with asyncio.TaskGroup() as tasks:
@@ -67,15 +68,20 @@ class As2Receiver:
                 await keep_listening(listener, self._context)
         finally:
             self._endpoint.partners[names] = None
+            self._endpoint.logins.pop(names, None)
 
     async def _receive(self, request: web.BaseRequest, headers: Mapping[str, str], accept: Accept) -> web.Response:
         """Answers one request of the partner. Raises RequestRefused, and the errors of `accept`."""
         credentials = credentials_of(request, headers)
         await self._login.caller(credentials)
-        self._check_headers(headers)
-        send_continue(request, headers, self._limits.size)
-        connection_of(request).current_request = request
-        entity = Entity(headers, await read_whole_body(request, self._limits))
+        try:
+            self._check_headers(headers)
+            send_continue(request, headers, self._limits.size)
+            connection_of(request).current_request = request
+            entity = Entity(headers, await read_whole_body(request, self._limits))
+        except RequestRefused as refused:
+            await self._login.report(credentials.address, Problem(refused.code, str(refused)))
+            raise
         async with self._large_body_lock if len(entity.body) > LARGE_BODY_BYTES else nullcontext():
             return await self._answer(entity, credentials.address, accept)
 

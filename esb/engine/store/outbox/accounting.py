@@ -45,6 +45,8 @@ PROBED_MESSAGES = "probed messages"
 """The book that counts pruned probe messages."""
 PROBED_DELIVERIES = "probed deliveries"
 """The book that counts their deliveries."""
+EVIDENCE_BOOK = "evidence"
+"""The book that repeats the entries of evidence, which is stored like a message, so that figures can leave it out."""
 IS_PROBE = "caller >= 'esb-probe ' AND caller < 'esb-probe!'"
 """The condition of the index on probe messages, word for word: SQLite uses the index only then."""
 

@@ -1,0 +1,56 @@
+"""What the status shows of an AS2 partner."""
+
+from __future__ import annotations
+
+from support.as2_bus import certificate_of
+from support.as2_partner import as2_partner, secured
+
+from esb.admin.changes.target_probe import probe_target
+from esb.admin.monitoring.health import list_problems, read_readiness
+from esb.admin.store import message_queries
+from esb.admin.store.route_figures import AcceptedCounter
+from esb.engine.store.outbox.accounting import check_accounting_now
+
+
+async def reasons(partner):
+    return {item["component"]: item["reason"] for item in await list_problems(partner.control)}
+
+
+async def test_a_refusal_in_the_name_of_a_partner_is_shown_until_its_next_document_and_stops_nothing():
+    async with as2_partner(others=["NEXT"]) as partner:
+        await partner.post(secured(), as2_from="STRANGER")
+        assert await reasons(partner) == {}
+        for words, message, headers in [
+            ("A324 an AS2 message is refused: the signature", secured(signer="NEXT"), {}),
+            ('them = "MILL" and us = "BOLT"', secured(), {"as2_from": "MILL", "as2_to": "BOLT"}),
+            ('them = "bolt"', secured(), {"as2_from": "bolt"}),
+            ("needs a Message-ID", secured(), {"message_id": None}),
+        ]:
+            await partner.post(message, **headers)
+            [(component, reason)] = (await reasons(partner)).items()
+            assert (component, words in reason) == ("route.from_bolt", True)
+        assert not await partner.stored()
+        assert (await read_readiness(partner.control, {}))["state"] == "ready"
+        await partner.harness.advance(1)
+        assert (await partner.send(secured())).is_processed
+        assert await reasons(partner) == {}
+
+
+async def test_the_probe_of_an_approval_refuses_our_own_certificate_as_the_partners():
+    async with as2_partner() as partner:
+        bus = partner.harness.bus
+        assert (await probe_target(bus.config.targets["bolt"], bus.services))[0]
+        (bus.config.folder / "certificates/bolt.pem").write_bytes(certificate_of("MILL"))
+        works, text = await probe_target(bus.config.targets["bolt"], bus.services)
+    assert (works, "certificate is our own" in text) == (False, True)
+
+
+async def test_evidence_is_not_counted_as_messages():
+    async with as2_partner() as partner:
+        await partner.send(secured())
+        await partner.deliver()
+        store = partner.harness.bus.store
+        assert len(await partner.stored()) == 6
+        assert [route.closed for route in await store.query(message_queries.routes)] == [{"done": 1}] * 2
+        assert await store.query(AcceptedCounter().count, 0) == {"from_bolt": 1, "to_bolt": 1}
+        assert (await store.query(check_accounting_now)).balanced
