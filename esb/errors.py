@@ -577,6 +577,12 @@ def counted(count: int, singular: str, plural: str = "") -> str:
     return f"{count} {singular if count == 1 else plural or singular + 's'}"
 
 
+def capitalize(text: str) -> str:
+    """Begins a sentence with a capital, unless its first word is a name such as `body.total`."""
+    first_word = text.partition(" ")[0]
+    return text[:1].upper() + text[1:] if first_word.isalpha() and first_word != "esb" else text
+
+
 def join_first(texts: Sequence[str], limit: int, separator: str = ", ") -> str:
     """The first texts, and the number of the others: `a, b and 3 more`."""
     more = f" and {len(texts) - limit} more" if len(texts) > limit else ""

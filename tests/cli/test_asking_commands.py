@@ -66,6 +66,7 @@ WORDS = {
     "probe": ["out"],
     "apply": ["12345678"],
     "backup": ["copy"],
+    "evidence": ["4711 proof"],
     "messages replay": ["4711"],
     "subject hold": ["4711 --name case --reason test"],
     "tables edit": ["articles.csv --add sku=A-2 name=Table"],

@@ -65,7 +65,7 @@ async def test_a_get_is_not_carried_out(tmp_path: Path) -> None:
 @pytest.mark.parametrize(("status", "ok"), [(405, False), (200, True)])
 async def test_the_last_delivery_counts_where_the_answer_proves_nothing(status: int, ok: bool, tmp_path: Path) -> None:
     result, _ = await probed(tmp_path, answer(401), answer(status))
-    assert (result["ok"], "answered 401" in result["said"]) == (ok, True)
+    assert (result["ok"], "A waiting delivery failed with D" in result["said"]) == (ok, True)
 
 
 def test_the_doctor_has_one_verdict_for_a_target() -> None:

@@ -424,10 +424,13 @@ async def test_a_canary_names_the_subscriber_of_a_changed_event_and_can_be_prove
 BEFORE_A_REQUEST = route("r", f"{PRICE}, {WRITE}", 'to = ["route:next"]') + route(
     "next", f"{enrich('erp', '{body.n}')}"
 )
+UNREAD_REPLY = (
+    FOUND["reply"][0] + '[[waive]]\ncode = "W782"\nat = "route.r"\nreason = "no reader"\nuntil = 2099-12-31\n'
+)
 
 
 @pytest.mark.soak(ci_step=4)
-@pytest.mark.parametrize("text", [*BY_EDGE.values(), BEFORE_A_REQUEST, FOUND["with"][0], FOUND["reply"][0]])
+@pytest.mark.parametrize("text", [*BY_EDGE.values(), BEFORE_A_REQUEST, FOUND["with"][0], UNREAD_REPLY])
 @pytest.mark.parametrize("share", ["0%", "100%"])
 async def test_a_canary_compares_each_message_once_behind_each_kind_of_edge(text: str, share: str) -> None:
     assert await try_for_real(text, 1, 2, share=share) == (False, [], 2)

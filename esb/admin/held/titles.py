@@ -15,7 +15,8 @@ from typing import Any, Final
 from msgspec import Struct
 
 from esb.admin.held.actions import name_hold
-from esb.admin.held.troubles import CAUSE_TITLES, capitalize
+from esb.admin.held.troubles import CAUSE_TITLES
+from esb.errors import capitalize
 from esb.message.causes import Cause
 from esb.message.guesses import GuessExample
 from esb.plugin.remote_steps import NO_ROW

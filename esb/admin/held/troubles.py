@@ -15,6 +15,7 @@ from esb.config.contracts.waivers import RULE_PREFIX
 from esb.config.sections.waivers import GUESS_WARNING
 from esb.config.tools.error_pages import code_title
 from esb.engine.routing.plan_context import decisions_to_show
+from esb.errors import capitalize
 from esb.message.causes import Cause
 from esb.message.doubt_names import name_doubt
 from esb.redaction import one_line
@@ -106,9 +107,3 @@ def describe_code(code: str) -> str:
     """An error code with its meaning, such as "division by zero (M257)"."""
     title = code_title(code)
     return f"error {code}" if title == code else f"{title} ({code})"
-
-
-def capitalize(text: str) -> str:
-    """Begins a sentence with a capital, unless its first word is a name such as `body.total`."""
-    first_word = text.partition(" ")[0]
-    return text[:1].upper() + text[1:] if first_word.isalpha() and first_word != "esb" else text

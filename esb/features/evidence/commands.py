@@ -7,7 +7,6 @@ import re
 from base64 import b64decode
 from pathlib import Path
 from typing import TYPE_CHECKING
-from urllib.parse import quote
 
 import click
 
@@ -30,7 +29,7 @@ def evidence(message: str, folder: Path, unmask: str | None, file: Path | None) 
 
     MESSAGE is an id or a business key. The files cover each message that `esb trace` shows for it.
     """
-    trace: Trace = call_api(file, "GET", f"/trace/{quote(message, safe='')}")
+    trace: Trace = call_api(file, "GET", "/trace/{id}", {"id": message})
     pieces: dict[str, EvidenceFile] = {}
     for journey in trace["journeys"]:
         pieces |= _read_pieces(file, journey["id"], unmask)
@@ -46,7 +45,7 @@ def evidence(message: str, folder: Path, unmask: str | None, file: Path | None) 
 
 
 def _read_pieces(file: Path | None, uid: str, unmask: str | None) -> dict[str, EvidenceFile]:
-    found: EvidenceFiles = call_api(file, "GET", f"/evidence/{uid}", {"unmask": unmask})
+    found: EvidenceFiles = call_api(file, "GET", "/evidence/{id}", {"id": uid, "unmask": unmask})
     return {piece["id"]: piece for piece in found["files"]}
 
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote, urlencode
 
 from esb.admin.held.body_editing import readable_text
-from esb.admin.held.troubles import capitalize
+from esb.errors import capitalize
 from esb.features.page import formats
 from esb.features.page.states import show_state
 from esb.hooks import list_features

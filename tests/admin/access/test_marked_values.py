@@ -46,7 +46,7 @@ WORDS = {
     "messages replay": "--route json --target takes --diff", "waiting replay": "busy", "sources reset": "rows",
     "topics replay": "none --from 1h", "counters set": "none 1 --why test", "counters confirm": "--why test",
     "acks close": "none --why test", "replays show": "none", "replays stop": "none", "pause": "target busy --why test",
-    "resume": "target busy", "nodes forget": "none", "backup": "copy",
+    "resume": "target busy", "nodes forget": "none", "backup": "copy", "evidence": "none proof",
     **{f"subject {verb}": "who=none" for verb in ("find", "export", "erase")},
     "subject hold": "--route json --name case --why test", "subject release": "case --why test",
     "tables download": "route.json rows.csv", "tables upload": "route.json visit.json", "tables edit": "route.json a=b",

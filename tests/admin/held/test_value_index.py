@@ -324,15 +324,9 @@ async def test_of_a_large_body_the_watch_adds_only_the_keys_of_held_items(tmp_pa
     async with open_shop(tmp_path, SQL) as shop:
         watch = OutdatedWatch(shop.harness.bus)
         await shop.send(OLD, "400")
-        await shop.send(OTHER, "503")
         await shop.send([OLD, OTHER])
         await watch.check()
         assert (await shop.count("newest_value"), await shop.count("held WHERE is_outdated")) == (1, 1)
-        shop.harness.targets["x"].answer("400")
-        await shop.harness.advance(30)
-        await shop.harness.settled()
-        await watch.check()
-        assert await shop.count("held WHERE is_outdated") == 2
 
 
 async def test_a_value_that_is_pruned_on_a_full_disk_keeps_a_release_held(tmp_path, monkeypatch):

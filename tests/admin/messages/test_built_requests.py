@@ -45,6 +45,7 @@ BUILDERS = {
     "amqp": ('"amqp://127.0.0.1:9"\nrouting_key = "q"' + BINARY, EVENT, '{"n":7}'),
 }
 SEND_THE_BODY = {
+    "as2",
     "file",
     "ftp",
     "sftp",

@@ -86,7 +86,7 @@ def text_options(component):
                 and not issubclass(inner, (Secret, Expression, Encoding, NumberTemplate, DurationTemplate))
                 and not issubclass(inner, UrlTemplate)
                 and field.name != "headers"
-                and (component.name, field.name) != ("soap", "url")
+                and (component.name, field.name) not in (("soap", "url"), ("as2", "key"))
             ):
                 yield field.encode_name, {"x": "secret:shop"} if inner is not kind else "secret:shop"
 

@@ -36,7 +36,7 @@ OVERWRITING = {
     "sql": UPSERT,
 }
 NOT_OVERWRITING = {
-    "adds to a queue, a log or a stream": "amqp eventbridge kafka memory mllp serial smtp sqs stomp tcp",
+    "adds to a queue, a log or a stream": "amqp as2 eventbridge kafka memory mllp serial smtp sqs stomp tcp",
     "only reads": "ldap read_file",
     "keeps a state in the bus": "counter reconcile",
     "has an effect that esb cannot know": "run soap",

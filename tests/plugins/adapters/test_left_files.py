@@ -316,7 +316,7 @@ async def test_the_last_release_continues_at_a_newer_checkpoint(share: Share, re
     checkpoint = share.checkpoint()
     shutil.rmtree(share.project / "var")
     (share.top / "in").rename(share.top / "away")
-    async with share.reading(address):
+    async with share.reading_with_0_9(release_0_9, address):
         pass
     share.execute("INSERT INTO cursor (source, name, value) VALUES ('route.files', '', ?)", checkpoint)
     (share.top / "away").rename(share.top / "in")
