@@ -107,6 +107,8 @@ ENDS = {
     "esb resume notice NAME": 1,
     "esb held waive ID --rule PLACE --why REASON": 1,
     'esb pause connection erp --reason "upgrade"': 2,
+    "esb pause connection NAME --reason WHY": 2,
+    "esb check --env NAME": 2,
     "esb resume connection erp": 2,
     "esb replays show NAME": 1,
     "esb replays stop NAME": 1,
@@ -152,6 +154,8 @@ NOT_HERE = {
     "esb held waive ID --rule has_rows --why REASON": "needs a held file without rows; the tests of M289 accept one",
     'esb held waive ID --rule has_rows --why "it lists only changes"': "the same",
     "esb held discard --group NAME --why REASON": "needs returned messages; test_returned_messages.py discards them",
+    "esb evidence ID FOLDER": "needs a document that went by AS2; test_openas2.py exports one",
+    "esb evidence invoice=4711 proof": "the same",
     "esb COMMAND --help": "every command's help is asked for by the test of the reference",
 }
 """What is not typed as it stands, and why."""
