@@ -201,7 +201,7 @@ async def test_a_new_row_sends_no_message_whose_key_another_one_has(tmp_path):
         await tables.order(1, code="X")
         await tables.order(1)
         (warning,) = (await tables.change(code="X", plant="Xanten"))["warnings"]
-        assert "conflict" in warning
+        assert "had the same key, but other content" in warning
         await tables.harness.advance(5)
         assert tables.sent() == ["Bonn"]
 
