@@ -5,7 +5,7 @@ Such a request is worth nothing once its caller has gone.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from itertools import dropwhile
 from typing import Any, Final
 
@@ -17,7 +17,7 @@ from esb.config.passed_logins import passed_headers
 from esb.config.route_graph import RouteGraph
 from esb.config.specs.components import StepSpec
 from esb.config.specs.routes import RouteSpec
-from esb.config.ways import BY_STEPS, requests_of, steps_of
+from esb.config.ways import BY_STEPS, requests_of, steps_of, targets_of
 from esb.config.writes import ONWARD_EDGES, may_change, target_may_change
 from esb.plugin.remote_steps import requested_route
 
@@ -79,20 +79,37 @@ def find_reading(config: Config, route: RouteSpec) -> ReadingRoute:
         return replace(found, delivers_late=True)
     reached = RouteGraph(config.routes, ONWARD_EDGES).reached([route.name])
     awaited = {replies[0].target, *(other.call_reply.target for other in reached)}
-    # The effects of steps before the first request are stored with the message, and outlive it.
+    # The effects of steps before the first request are stored with its record, and outlive it.
     # The steps of an asked or tapped target belong to that request or copy, which is judged itself.
     later = [*dropwhile(lambda step: not step.callees, steps_of(route, config.targets, without=BY_STEPS))]
     later += [step for other in reached[1:] for step in steps_of(other, config.targets, without=BY_STEPS)]
     if any(_has_effect(config, step) for step in later) or not all(_only_reads(config, at, awaited) for at in reached):
+        return found
+    if _needs_store(config, reached, awaited):
         return found
     is_declared = all("reads" in source.traits for source in route.sources)
     methods = (*READING_METHODS, "") if is_declared else READING_METHODS
     return replace(found, methods=methods, routes=tuple(other.name for other in reached))
 
 
+def _needs_store(config: Config, routes: Sequence[RouteSpec], awaited: set[str | None]) -> bool:
+    """Whether these routes work on stored messages, so that a request cannot run through them in memory.
+
+    Parts, references to a body and batches are made of stored messages. A reply that comes as a message of its own, or
+    an acknowledgement, must find the stored message that it is for.
+    """
+    names = {route.name for route in routes}
+    replying = {requested_route(name or "") for name in awaited} - {None}
+    steps = [step for route in routes for step in steps_of(route, config.targets)]
+    if any(step.effect.body in ("parts", "reference") or step.effect.replies_to == "other" for step in steps):
+        return True
+    targets = targets_of(config, routes, without=("copy", "question"))
+    return not replying <= names or any(target.batch or target.acknowledged_within for target in targets)
+
+
 def _has_effect(config: Config, step: StepSpec) -> bool:
-    """Whether the step sends a copy to a target that writes, or a reply to the sender of another message."""
-    return step.effect.replies_to == "other" or any(target_may_change(config, name) for name in step.target_names)
+    """Whether the step sends a copy to a target that writes."""
+    return any(target_may_change(config, name) for name in step.target_names)
 
 
 def _only_reads(config: Config, route: RouteSpec, awaited: set[str | None]) -> bool:

@@ -8,17 +8,19 @@ from __future__ import annotations
 
 import asyncio
 import sqlite3
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
+
+from msgspec import Struct
 
 from esb.config.ways import BY_STEPS
 from esb.engine.routing.compiled_route import CompiledRoute, CompiledStep, all_steps
 from esb.engine.routing.masked_text import may_have_renamed_values
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.step_runner import PLUGIN_ERRORS
-from esb.engine.store.journeys import Journey, read_journey
+from esb.engine.store.journeys import read_journey
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.store import Store
 from esb.errors import DecodeError, DeliveryError, Rejected, StoreError, Unavailable
@@ -77,9 +79,21 @@ def without_origin(mask: Mask, rows: Sequence[StoredDelivery]) -> Mask:
     return mask.with_quoted_hidden()
 
 
+class Searched(Struct, frozen=True, kw_only=True):
+    """A message as it came in. `root` is the id of the first message, if it was made of another one."""
+
+    route: str
+    made: str
+    root: str | None
+    headers: Mapping[str, str]
+    source: Mapping[str, Any]
+    body: bytes | None
+    body_file: str | None = None
+
+
 @dataclass(eq=False, repr=False)
 class HiddenValues:
-    """Searches stored messages for the values of hidden fields."""
+    """Searches messages for the values of hidden fields."""
 
     _store: Store
     mask: Callable[[], Mask | None]
@@ -91,47 +105,54 @@ class HiddenValues:
         """Extends a mask by the hidden values of the messages of these deliveries, and of their large bodies."""
         with suppress(StoreError, DecodeError):
             uids = {row.uid for row in rows}
-            messages = await self._store.query(_read_searchable, uids)
-            roots = {journey.root for journey in messages if journey.root and self._needs_root(journey)} - uids
+            messages = await self._find(uids, rows)
+            roots = {message.root for message in messages if message.root and self._needs_root(message)} - uids
             if roots:
-                messages += await self._store.query(_read_searchable, roots)
+                messages += await self._find(roots, rows)
             if len(messages) == len(uids) + len(roots) and all(row.size <= MAX_SEARCHED_BYTES for row in rows):
                 files = {row.body_file for row in rows if row.content is None and row.body_file}
                 return await asyncio.to_thread(self._search, mask, messages, files)
         return without_origin(mask, rows)
 
-    def _needs_root(self, journey: Journey) -> bool:
-        """Whether the original message must be searched too, because its hidden fields may have been renamed."""
-        planner = self._planner(journey.message.route)
-        return may_have_renamed_values(journey.message.made, None if planner is None else planner.route.spec)
+    async def _find(self, uids: set[str], rows: Sequence[StoredDelivery]) -> list[Searched]:
+        """Returns the messages with these ids that can be searched: from the requests in memory, or from the store."""
+        unsaved = _find_unsaved(rows)
+        stored = uids - unsaved.keys()
+        found = await self._store.query(_read_searchable, stored) if stored else []
+        return found + [unsaved[uid] for uid in uids - stored]
 
-    def _search(self, mask: Mask, messages: Sequence[Journey], files: set[str]) -> Mask:
+    def _needs_root(self, message: Searched) -> bool:
+        """Whether the original message must be searched too, because its hidden fields may have been renamed."""
+        planner = self._planner(message.route)
+        return may_have_renamed_values(message.made, None if planner is None else planner.route.spec)
+
+    def _search(self, mask: Mask, messages: Sequence[Searched], files: set[str]) -> Mask:
         """Extends a mask by the hidden values of messages and of further body files. Runs in a thread."""
-        further_files = files - {journey.body_file for journey in messages}
+        further_files = files - {message.body_file for message in messages}
         contents: list[Any] = [self._store.bodies.read(name) for name in further_files]
-        for journey in messages:
-            body = journey.body if journey.body_file is None else self._store.bodies.read(journey.body_file)
-            contents += [self._decode(journey, body or b""), journey.headers]
-            mask = mask.with_values_of(source=journey.source)
+        for message in messages:
+            body = message.body if message.body_file is None else self._store.bodies.read(message.body_file)
+            contents += [self._decode(message, body or b""), message.headers]
+            mask = mask.with_values_of(source=message.source)
         return mask.with_values_of(*contents)
 
-    def _decode(self, journey: Journey, body: bytes) -> Any:
+    def _decode(self, message: Searched, body: bytes) -> Any:
         """Decodes a body for the search, by the first read of its route. Raises DecodeError.
 
         JSON, XML, and a body that no step reads are returned as bytes.
         """
-        planner = self._planner(journey.message.route)
+        planner = self._planner(message.route)
         steps = [] if planner is None else _list_reading_steps(planner.route)
         reads = [step for step in steps if step.effect.body == "read"]
         try:
-            if journey.message.made not in ("part", "gathered"):
+            if message.made not in ("part", "gathered"):
                 for step in steps:
                     if step.effect.body == "unwrapped":
                         body = _unwrap(step, body)
             if not reads or body.lstrip()[:1] in (b"{", b"[", b"<"):
                 return body
             codec = reads[0].step.codec
-            decode = codec.decode_part if journey.message.made == "part" else codec.decode
+            decode = codec.decode_part if message.made == "part" else codec.decode
             return decode(body).tree
         except PLUGIN_ERRORS as error:
             raise DecodeError("the stored body cannot be read") from error
@@ -155,7 +176,25 @@ def _unwrap(step: CompiledStep, body: bytes) -> bytes:
     return bytes(content)
 
 
-def _read_searchable(db: sqlite3.Connection, uids: set[str]) -> list[Journey]:
+def _find_unsaved(rows: Sequence[StoredDelivery]) -> dict[str, Searched]:
+    """Returns the messages in memory that these deliveries come from, by their ids, unless they are too large."""
+    found = {}
+    for row in rows:
+        for new in row.unsaved_origins:
+            if new.body.size <= MAX_SEARCHED_BYTES:
+                root = None if new.made == "source" else row.unsaved_origins[-1].uid
+                found[new.uid] = Searched(
+                    route=new.route,
+                    made=new.made,
+                    root=root,
+                    headers=new.headers,
+                    source=new.source,
+                    body=new.body.data,
+                )
+    return found
+
+
+def _read_searchable(db: sqlite3.Connection, uids: set[str]) -> list[Searched]:
     """Reads the messages whose bodies can be searched.
 
     Leaves out a message of another node, one that is not saved yet, and one whose body is pruned or too large.
@@ -167,5 +206,14 @@ def _read_searchable(db: sqlite3.Connection, uids: set[str]) -> list[Journey]:
             continue
         has_body = journey.body is not None or journey.body_file
         if has_body and journey.message.size <= MAX_SEARCHED_BYTES:
-            searchable.append(journey)
+            message = Searched(
+                route=journey.message.route,
+                made=journey.message.made,
+                root=journey.root,
+                headers=journey.headers,
+                source=journey.source,
+                body=journey.body,
+                body_file=journey.body_file,
+            )
+            searchable.append(message)
     return searchable

@@ -129,8 +129,6 @@ class PrefetchWindow:
         self.requeue = self._ready.requeue
         self.arrival = self._ready.arrival
         self.take_ready = self._ready.take
-        self.add_local = self._ready.add
-        self.remove_local = self._ready.remove
         self._sizes: dict[int, int] = {}
         """The occupied slots: the bytes in memory for each row number."""
         self._total_bytes = 0
@@ -199,6 +197,17 @@ class PrefetchWindow:
             self._total_bytes = total_bytes
             self._ready.extend(added)
         return has_room
+
+    def add_local(self, delivery: StoredDelivery) -> None:
+        """Adds the delivery of a request in memory, also if the window is full: it cannot wait in the store."""
+        self._sizes[delivery.row] = 0
+        self._ready.add(delivery)
+
+    def remove_local(self, number: int) -> None:
+        self._ready.remove(number)
+        self._remove((number,))
+        if self._more_in_store:
+            self._changed.set()
 
     def has_room_for(self, rows: Sequence[StoredDelivery]) -> bool:
         """Whether `enqueue` would add all of these rows, whose bodies are in memory."""

@@ -102,10 +102,9 @@ class Committer:
             stored = await self._wrapper.wrap("commit", message, storing)
             notify_stored(message)
             return self._finish(message, acceptance, stored, started=started, reply=None)
-        commit = self._reply_waiter.commit(
+        waiting = self._reply_waiter.commit(
             acceptance, on_stored=partial(notify_stored, message), is_abandoned=message.is_abandoned
         )
-        waiting = self._context.await_reply(acceptance.message, commit, message.is_abandoned)
         stored, reply = await self._wrapper.wrap("reply", message, waiting)
         return self._finish(message, acceptance, stored, started=started, reply=reply)
 

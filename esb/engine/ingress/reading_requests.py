@@ -1,16 +1,20 @@
-"""Ends the work of a request that only reads, or is passed on, when its caller stops waiting.
+"""Judges and reports the requests that only read or are passed on, and ends a stored one whose caller stops waiting.
 
-Such a caller has no use for a later delivery, and so gets 503 or 504 instead of 202.
+Such a caller has no use for a later delivery, and so gets 503 or 504 instead of 202. `esb.engine.unstored` answers the
+requests that only read.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.config.reading_routes import ReadingRoute
 from esb.engine.delivery.hold_back import MAX_CALLER_WAIT_S
@@ -26,19 +30,17 @@ from esb.engine.routing.reply_correlation import (
     PendingReplies,
     gateway_timeout_reply,
     open_reply,
-    reply_to_held,
     unanswered_reply,
 )
-from esb.engine.staged.resume import decisions_of
 from esb.engine.store.outbox.accounting import WAITING_STATES
 from esb.engine.store.outbox.facts import step_of_request
-from esb.engine.store.outbox.rows import HELD_STATES
-from esb.engine.store.records import NewMessage, Stored, StoredDelivery
+from esb.engine.store.records import NewMessage, StoredDelivery
 from esb.engine.store.staged import unfinished_work
 from esb.engine.store.staged.open_messages import stored_messages
 from esb.engine.store.staged.stages import OpenMessage
 from esb.engine.store.store import Store
 from esb.errors import Problem, StoreError
+from esb.message.caller_rules import CALLER_HEADER, ONLY_READS
 from esb.message.refusal_words import without_words
 from esb.plugin.targets import Reply
 
@@ -56,9 +58,22 @@ PARKED: Final = "its delivery was parked"
 STOPPED: Final = "the bus was stopped while its caller waited"
 
 
+class Undelivered(Struct, frozen=True):
+    """A delivery of a request in memory that has not succeeded. `kind` and `code` are those of its last failure."""
+
+    id: int
+    target: str
+    nr: int
+    state: str
+    expires: float | None
+    route: str
+    kind: str | None
+    code: str | None
+
+
 class ReadingRequests:
-    """Watches read-only and passed-on requests while their callers wait, and expires their remaining work
-    afterwards.
+    """Decides whether the caller of a request waits in vain, reports requests without a result, and watches the writes
+    that are passed on.
     """
 
     def __init__(
@@ -72,7 +87,7 @@ class ReadingRequests:
     ) -> None:
         self.problems = RequestProblems(outbound, store.clock, self._is_down)
         """The failures that the status shows."""
-        self._invalid_writes = InvalidWrites(store, outbound, planners, services)
+        self.invalid_writes = InvalidWrites(store, outbound, planners, services)
         self._store = store
         self._clock = store.clock
         self._outbound = outbound
@@ -83,29 +98,6 @@ class ReadingRequests:
         self._withdrawn: set[int] = set()
         """The rows of ended deliveries that a lane may still have."""
 
-    async def answer(
-        self, message: NewMessage, commit: Awaitable[tuple[Stored, Reply]], is_abandoned: Callable[[], bool] | None
-    ) -> tuple[Stored, Reply]:
-        """Awaits the commit of a message and the reply for its caller, and returns both.
-
-        A read-only request is watched meanwhile, and its unfinished work is expired afterwards.
-        """
-        reading = await self._find_reading(message.route, message.config_hash)
-        if not reading.applies_to(message.source):
-            stored, reply = await commit
-            return stored, await self._invalid_writes.review(message, stored.uid, reply)
-        watcher = asyncio.ensure_future(self._watch(message, reading, is_abandoned))
-        try:
-            stored, reply = await commit
-        except asyncio.CancelledError:
-            await self._fail(message, reading, status=503, reason=GONE)
-            raise
-        finally:
-            watcher.cancel()
-        if watcher.done():
-            return stored, await self._fail(message, reading, status=503, reason=watcher.result())
-        return stored, await self._conclude(message, reading, reply)
-
     async def await_passed(
         self, message: NewMessage, future: asyncio.Future[Reply], is_abandoned: Callable[[], bool] | None
     ) -> Reply:
@@ -114,8 +106,8 @@ class ReadingRequests:
         A writing request that was not sent yet is expired when its last caller stops waiting.
         """
         uid = message.uid
-        reading = await self._find_reading(message.route, message.config_hash)
-        if is_abandoned is None or not reading.passed_to or reading.applies_to(message.source):
+        reading = await self.find_reading(message.route, message.config_hash)
+        if is_abandoned is None or not reading.passed_to:
             return await self._pending_replies.wait(future, uid, reading.timeout_s)
         deadline = self._clock.now() + reading.timeout_s
         while not future.done() and not is_abandoned() and self._clock.now() < deadline:
@@ -156,7 +148,7 @@ class ReadingRequests:
                 row.state == "forwarded" for row in to_target
             ):
                 return None
-            if self.problems.uses_broker(lane):
+            if self._outbound.uses_broker(lane):
                 if isinstance(message, OpenMessage):
                     return None  # a row may have reached the broker just before a crash
                 for row_id in unsent:
@@ -177,46 +169,14 @@ class ReadingRequests:
         self._pending_replies.resolve(uid, unanswered_reply(uid, status=503))  # for a repeat that has come meanwhile
         return gateway_timeout_reply(uid, is_unsent=True)
 
-    async def _find_reading(self, route: str, config_hash: str) -> ReadingRoute:
+    async def find_reading(self, route: str, config_hash: str) -> ReadingRoute:
         """Returns a route's rules for read-only and passed-on requests, in the configuration with this hash. The hash
         "" means the running one.
         """
         planner = await self._planners.planner(route, config_hash)
         return ReadingRoute() if planner is None else planner.route.reading
 
-    async def _watch(self, message: NewMessage, reading: ReadingRoute, is_abandoned: Callable[[], bool] | None) -> str:
-        """Ends a request's wait for its reply when the caller has gone or all deliveries are stuck. Returns the reason.
-
-        A delivery must be stuck at two checks in a row, since it may just be on its way to its lane or back.
-        """
-        reason = ""
-        stuck: dict[int, str] = {}
-        while not reason:
-            await self._clock.sleep(CHECK_INTERVAL_S)
-            before = stuck
-            stuck = await self._read_stuck(message, reading)
-            if is_abandoned is not None and is_abandoned():
-                reason = GONE
-            elif stuck and stuck == before:
-                targets = sorted(set(stuck.values()))
-                reason = f"{', '.join(targets)} is not available"
-        self._pending_replies.resolve(message.uid, open_reply(message.uid))
-        return reason
-
-    async def _read_stuck(self, message: NewMessage, reading: ReadingRoute) -> dict[int, str]:
-        """Reads the undelivered deliveries of a request from the store, and returns their targets by row if the caller
-        would wait for all of them in vain (`find_stuck`).
-        """
-        lanes = self._outbound.lanes
-        has_failed = any(lane.outcomes.outage.has_failed or lane.flow.hold_back.is_active for lane in lanes.values())
-        if not has_failed and not any(map(self._is_down, lanes)):
-            return {}  # a bus that is only slow needs no further reads
-        with suppress(StoreError):  # the timeout still ends the wait
-            rows = await self._store.read(unfinished_work.read_undelivered, message.uid, reading.routes)
-            return self.find_stuck(rows, message, reading)
-        return {}
-
-    def find_stuck(self, rows: Sequence[Any], message: NewMessage, reading: ReadingRoute) -> dict[int, str]:
+    def find_stuck(self, rows: Sequence[Undelivered], message: NewMessage, reading: ReadingRoute) -> dict[int, str]:
         """Returns the targets of the waiting deliveries by row, if all of them are stuck.
 
         Otherwise it returns nothing: one delivery that goes on may be enough for the reply.
@@ -226,7 +186,7 @@ class ReadingRequests:
             return {row.id: row.target for row in waiting}
         return {}
 
-    def find_outage(self, rows: Sequence[Any]) -> tuple[int, str] | None:
+    def find_outage(self, rows: Sequence[Undelivered]) -> tuple[int, str] | None:
         """Returns the status and the reason for a failed request, if a target of these rows has not responded."""
         for row in rows:
             if row.target in self._outbound.lanes and row.state != "dropped" and row.kind != "permanent":
@@ -234,7 +194,7 @@ class ReadingRequests:
                 return status, f"{row.target} has not responded"
         return None
 
-    def _is_stuck(self, row: Any, message: NewMessage, reading: ReadingRoute) -> bool:
+    def _is_stuck(self, row: Undelivered, message: NewMessage, reading: ReadingRoute) -> bool:
         """Whether the caller would wait for this delivery in vain.
 
         A request to a target that is down is sent all the same where the lane allows it: else nobody would notice that
@@ -251,7 +211,7 @@ class ReadingRequests:
         )
         return is_hopeless or is_held_back or self._is_down(row.target)
 
-    def _may_miss(self, row: Any) -> bool:
+    def _may_miss(self, row: Undelivered) -> bool:
         """Whether the step that has sent this request can go on without the response."""
         planner = self._planners.current(row.route)
         index = step_of_request(row.nr)
@@ -267,52 +227,6 @@ class ReadingRequests:
         if lane.spec.members:
             return all(map(self._is_down, lane.spec.members))
         return bool(lane.flow.failure_summary) or (not lane.is_connected and getattr(health, "state", "") == "down")
-
-    async def _conclude(self, message: NewMessage, reading: ReadingRoute, reply: Reply) -> Reply:
-        """Finishes a read-only request once it has a reply: expires its remaining work, and returns the reply for its
-        caller.
-
-        A reply that comes after the timeout is replaced by 504, because it may be made of an expired request.
-        """
-        uid = message.uid
-        routes = reading.routes
-        if self._clock.now() >= message.accepted_at + reading.timeout_s or reply == open_reply(uid):
-            return await self._fail(message, reading, status=504, reason=f"no result within {reading.timeout_s:g} s")
-        with suppress(StoreError):  # the caller gets the result all the same
-            if reply.status == 502:
-                rows = await self._store.read(unfinished_work.read_undelivered, uid, routes)
-                outage = self.find_outage(rows)
-                if outage:
-                    status, reason = outage
-                    return await self._fail(message, reading, status, reason)
-            unfinished = await self._store.read(unfinished_work.read_unfinished, uid, routes)
-            held = [work for work in unfinished if work.state in HELD_STATES]
-            if held:
-                return await self._end_held(message, reading, held, reply)
-            if unfinished:
-                await self._expire(uid, reading, ANSWERED)
-        self.problems.add_result(message, reply.status)
-        return reply
-
-    async def _end_held(self, message: NewMessage, reading: ReadingRoute, held: Sequence[Any], reply: Reply) -> Reply:
-        """Expires and reports a request whose messages are held, and would otherwise wait for an operator. Returns the
-        reply for its caller. Raises StoreError.
-        """
-        try:
-            rows = await self._store.read(stored_messages, [work.id for work in held], self._store.bodies.file)
-            sent = await self._store.read(unfinished_work.read_targets, message.uid, reading.routes)
-        finally:
-            await self._expire(message.uid, reading, ANSWERED)
-        errors = [error for row in rows for error in decisions_of(row).errors]
-        invalid = self.report_held(message, held[0].reason, errors, sent)
-        return reply_to_held(message.uid, reply, invalid)
-
-    async def _fail(self, message: NewMessage | OpenMessage, reading: ReadingRoute, status: int, reason: str) -> Reply:
-        """Expires and reports a request without a result. Returns the reply with this status."""
-        targets = await self._expire(message.uid, reading, reason)
-        code = "D461" if status == 503 else "D462"
-        self.report(message, reading, code, reason, targets=targets)
-        return unanswered_reply(message.uid, status)
 
     def report(
         self,
@@ -363,19 +277,6 @@ class ReadingRequests:
         uid = "" if planner is None or planner.route.is_unstored else message.uid
         return FailedRead(at=self._clock.now(), uid=uid, code=code, reason=f"{code} {reason}")
 
-    async def _expire(self, uid: str, reading: ReadingRoute, reason: str) -> Iterable[str]:
-        """Expires the unfinished messages and deliveries of a request, in the store and in the lanes. Returns the
-        targets of those deliveries.
-        """
-        expire = partial(unfinished_work.expire_unfinished, uid=uid, routes=reading.routes, reason=reason)
-        try:
-            ended, promoted = await self._store.write(expire)
-        except StoreError as error:
-            log.warning("request %s cannot be ended now, and expires with its timeout: %s", uid, error)
-            return ()
-        self._withdraw(ended, promoted)
-        return ended.values()
-
     def _withdraw(self, ended: Mapping[int, str], promoted: Sequence[StoredDelivery]) -> None:
         """Takes expired deliveries out of the send queues of their targets, and enqueues the `promoted` deliveries that
         had waited behind them.
@@ -410,16 +311,32 @@ class ReadingRequests:
         self._withdrawn.update(newly_withdrawn)
 
     async def expire_interrupted(self, routes: Sequence[str]) -> None:
-        """Ends the requests whose callers were waiting when the last run ended. Call it before the lanes start."""
+        """Ends the requests whose callers were waiting when the last run ended. Call it before the lanes start.
+
+        Only an earlier release has stored a request that only reads before its end.
+        """
         for route in routes:
-            current = await self._find_reading(route, config_hash="")
+            current = await self.find_reading(route, config_hash="")
             if not current.has_callers:
                 continue
             rows = await self._store.read(unfinished_work.read_last_requests, route, current.timeout_s + CRASH_MARGIN_S)
             for row in await self._store.read(stored_messages, rows, self._store.bodies.file):
-                reading = await self._find_reading(route, row.config_hash)
+                reading = await self.find_reading(route, row.config_hash)
+                if not reading.has_callers:  # this release may be unable to plan by its configuration
+                    reading = replace(reading, routes=current.routes)
                 unfinished = await self._store.read(unfinished_work.read_unfinished, row.uid, reading.routes)
-                if unfinished and reading.applies_to(row.source):
-                    await self._fail(row, reading, status=503, reason=STOPPED)
+                if unfinished and (reading.applies_to(row.source) or row.headers.get(CALLER_HEADER) == ONLY_READS):
+                    await self._expire_read(row, reading)
                 elif unfinished and reading.passed_to:
                     await self._end_unsent(row, reading, code="D461", reason=STOPPED)
+
+    async def _expire_read(self, message: OpenMessage, reading: ReadingRoute) -> None:
+        """Expires and reports the unfinished messages and deliveries of a stored request that only reads."""
+        expire = partial(unfinished_work.expire_unfinished, uid=message.uid, routes=reading.routes, reason=STOPPED)
+        try:
+            ended, promoted = await self._store.write(expire)
+        except StoreError as error:
+            log.warning("request %s cannot be ended now, and expires with its timeout: %s", message.uid, error)
+            return
+        self._withdraw(ended, promoted)
+        self.report(message, reading, "D461", STOPPED, targets=ended.values())

@@ -116,7 +116,8 @@ class RequestProblems:
         lowest_failing_status = 400 if failure.code == "D460" else 500
         if status >= lowest_failing_status:
             return
-        if all(self._has_answered(backend) or self.uses_broker(backend.lane) for backend in failure.backends):
+        uses_broker = self._outbound.uses_broker
+        if all(self._has_answered(backend) or uses_broker(backend.lane) for backend in failure.backends):
             del self._failures[route]
 
     def count_errors(self, message: NewMessage, errors: Sequence[Problem]) -> None:
@@ -156,10 +157,6 @@ class RequestProblems:
 
     def _find_refused(self, row: int, target: str) -> Sequence[str] | None:
         return self._outbound.lanes[target].outcomes.failures.find_refused(row)
-
-    def uses_broker(self, lane: Lane) -> bool:
-        """Whether another node may send the requests for a target."""
-        return bool(lane.spec.partitions) and lane.queue is not self._outbound.relay.windows.get(lane.name)
 
     def _observe(self, targets: Iterable[str]) -> list[Backend]:
         """Returns the present state of these targets."""

@@ -16,7 +16,6 @@ from esb.engine.store.outbox.rows import HELD_STATES, unpack_response
 from esb.engine.store.records import AWAITED_ORIGINS, MessageOrigin, NewDelivery, NewMessage
 from esb.engine.store.staged.stages import StageProgress
 from esb.errors import Invalid
-from esb.message.caller_rules import CALLER_HEADER, ONLY_READS
 from esb.message.delivery_marks import RESPONSE_ROUTE_KEY
 from esb.message.refusal_words import without_words
 from esb.plugin.remote_steps import Answer, requested_route
@@ -136,18 +135,22 @@ def limit_deliveries(spec: ReplySpec, accepted_at: float, deliveries: Sequence[N
     """Lets the delivery that the sender waits for expire with the reply's timeout.
 
     Nothing changes for a route that also delivers late."""
-    if spec.kind != "from" or spec.late == "deliver":
+    return expire_awaited(spec, accepted_at + spec.timeout, deliveries)
+
+
+def expire_awaited(spec: ReplySpec, deadline: float | None, deliveries: Sequence[NewDelivery]) -> Sequence[NewDelivery]:
+    """Lets the awaited delivery expire at the end of the wait, unless its route also delivers late."""
+    if spec.kind != "from" or spec.late == "deliver" or deadline is None:
         return deliveries
-    deadline = accepted_at + spec.timeout
     return [
         replace(delivery, expires=min(deadline, delivery.expires or deadline))
-        if _is_awaited(spec, delivery)
+        if is_awaited(spec, delivery)
         else delivery
         for delivery in deliveries
     ]
 
 
-def _is_awaited(spec: ReplySpec, delivery: NewDelivery) -> bool:
+def is_awaited(spec: ReplySpec, delivery: NewDelivery) -> bool:
     """Whether the reply is the response of this delivery, or is made of it by a route."""
     route = delivery.values.get(RESPONSE_ROUTE_KEY)
     return delivery.target == spec.target or (route is not None and route == requested_route(spec.target or ""))
@@ -272,7 +275,7 @@ class PendingReplies:
             self.resolve(row.uid, reply)
         elif state != "open":
             self.resolve(row.uid, final_reply(row.uid, state, reason=""))
-        elif is_parked and row.headers.get(CALLER_HEADER) != ONLY_READS:  # `ReadingRequests` ends a read
+        elif is_parked:
             self.resolve(row.uid, open_reply(row.uid))
 
 
@@ -306,7 +309,6 @@ class SettledDelivery(Protocol):
     made: MessageOrigin
     route: str
     target: str
-    headers: Mapping[str, str]
 
 
 def reply_spec_for(routes: Mapping[str, ReplySpec], row: SettledDelivery) -> ReplySpec | None:

@@ -18,6 +18,7 @@ from esb.engine.store.outbox.facts import PLAN_IN_TURN, Stage
 from esb.engine.store.records import NewMessage
 from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES
 from esb.engine.store.staged.stages import OpenMessage, as_stored
+from esb.message.caller_rules import CALLER_HEADER, ONLY_READS
 from esb.message.message import Decoded, Message
 from esb.message.trees.tree import copy_tree
 
@@ -71,13 +72,16 @@ class WorkKeeper:
         """Reserves a cache entry for a message as it arrives at the staged step where its `row` waits. Returns None if
         it cannot be cached.
         """
-        if not self._cache.has_room(row.size * _DOCUMENT_PER_BYTE):
+        only_reads = row.headers.get(CALLER_HEADER) == ONLY_READS
+        if not only_reads and not self._cache.has_room(row.size * _DOCUMENT_PER_BYTE):
             return None
         if self._has_foreign_steps:  # such a step may fill the same map for each message
             try:
                 message = replace(message, **_copy_trees(message))
             except (TypeError, RecursionError):
                 return None
+        if only_reads:  # it goes on in memory, where it needs no room in the cache
+            return Kept.outside_cache(message)
         size = _message_bytes(message)
         for answers in row.answers.values():
             for answer in answers.values():

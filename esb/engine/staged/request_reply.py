@@ -9,7 +9,6 @@ import sqlite3
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
-from contextvars import copy_context
 from functools import partial
 from typing import Any, Final, NamedTuple
 
@@ -42,6 +41,7 @@ from esb.engine.staged.resume import (
 from esb.engine.staged.sequential_requests import SequentialRequests
 from esb.engine.staged.stage_context import StageContext, failure_reason, is_poison, is_temporary
 from esb.engine.staged.stage_loop import StageLoop, process_isolated
+from esb.engine.store.kept_work import Kept
 from esb.engine.store.outbox.accounting import ENDED_STATES
 from esb.engine.store.outbox.facts import PLAN_AGAIN, PLAN_IN_TURN, Stage
 from esb.engine.store.records import NewMessage, StoredDelivery, has_unplanned
@@ -49,13 +49,12 @@ from esb.engine.store.staged import step_requests
 from esb.engine.store.staged.open_messages import asking_messages
 from esb.engine.store.staged.sequential_requests import KnownSequence, SequenceState
 from esb.engine.store.staged.stages import OpenMessage, StageProgress, stages_of
-from esb.engine.store.staged.step_requests import NOT_RELEASED, RequestState, RequestTurn, StepPlace, StepState
+from esb.engine.store.staged.step_requests import NOT_RELEASED, RequestTurn, StepPlace, StepState
 from esb.engine.store.staged.unfinished_work import waits_for_operator
 from esb.errors import StoreError
 from esb.message.causes import Cause
 from esb.message.guesses import WORK
 from esb.message.message import Message
-from esb.plugin.thread_shares import threads_of
 
 log = logging.getLogger("esb.routing")
 
@@ -63,8 +62,6 @@ PAGE_MESSAGES = 64
 """Messages that are planned and committed together."""
 MAX_SHARED_S = 0.1
 """A message that takes longer to plan ends its batch, so that the others do not wait for it."""
-MAX_LOOP_BYTES = 32_768
-"""A request in memory that is larger, with its replies, is planned in a thread."""
 CLOCK_CHECK_S = 60.0
 """Interval of checks whether an operator has confirmed a jump of the clock."""
 MIN_ANSWERS: Final = 4
@@ -297,42 +294,26 @@ class RequestReply:
         if kept is not None and not cache.is_valid(kept, inputs_of(row)):
             kept = None
         restored: dict[str, Resumed] = {}
+        turn = self.plan_turn(planner, row, state, restored, kept)
+        if planner.keeper is not None and (turn is None or turn.progress.stage == row.stage):
+            cache.update({row.row: kept or planner.keeper.keep_message(row, restored[row.stage].message)})
+        return turn
+
+    def plan_turn(
+        self, planner: Planner, row: OpenMessage, found: StepState, restored: dict[str, Resumed], kept: Kept | None
+    ) -> RequestTurn | None:
+        """Plans the next requests, or continues the message with its replies. Returns None if the message keeps
+        waiting.
+
+        `restored` keeps the message of each stage, so that the earlier steps need not run for each turn. `kept` is the
+        work from before the stage.
+        """
         match kept and kept.result:
             case NewMessage() as plan:
                 return RequestTurn(to_progress(row, plan))
             case Message() as message:
                 stop = step_index(row.stage)
                 restored[row.stage] = Resumed(planner, row, message, stop, decisions_of(row), json=self._context.json)
-        turn = self._plan_turn(planner, row, state, restored)
-        if planner.keeper is not None and (turn is None or turn.progress.stage == row.stage):
-            cache.update({row.row: kept or planner.keeper.keep_message(row, restored[row.stage].message)})
-        return turn
-
-    async def plan_unstored(
-        self, planner: Planner, row: OpenMessage, state: RequestState | SequenceState, restored: dict[str, Resumed]
-    ) -> RequestTurn | None:
-        """Plans the next round of requests for a message that is only in memory. It runs on the event loop, or in a
-        thread if it may take long.
-        """
-        watchdog = self._context.watchdog
-        owner = f"route {row.route}"
-        size = row.size + sum(len(one.body) for step in (*row.answers.values(), state.answers) for one in step.values())
-        plan = partial(copy_context().run, self._plan_turn, planner, row, (state, NOT_RELEASED), restored)
-        if size <= MAX_LOOP_BYTES and planner.placement.begins_on_loop(size):
-            started = time.monotonic()
-            turn = watchdog.guard(owner, plan)
-            if time.monotonic() - started > MAX_SHARED_S:
-                planner.placement.note_slow(size)
-            return turn
-        with threads_of(planner.placement.thread_owner):
-            return await watchdog.run_in_thread(owner, size, plan)
-
-    def _plan_turn(
-        self, planner: Planner, row: OpenMessage, found: StepState, restored: dict[str, Resumed]
-    ) -> RequestTurn | None:
-        """Plans the next requests, or continues the message with its replies. Returns None if the message keeps
-        waiting. `restored` keeps the message of each stage, so that the earlier steps need not run for each turn.
-        """
         WORK.set(planner.work_on(row.uid))
         state, release = found
         if row.stage == PLAN_IN_TURN:

@@ -37,6 +37,8 @@ class StagedWork:
         recheck: asyncio.Event,
     ) -> None:
         self.context = context
+        self.on_answered = choice.on_answered
+        """Gets the route and the id of a stored message that needs no more replies."""
         self._recheck = recheck
         self.splitter = Splitter(context, cluster)
         notify = self.splitter.notify

@@ -33,6 +33,11 @@ class Kept:
     generation: int
     expires: float
 
+    @classmethod
+    def outside_cache(cls, result: object) -> Kept:
+        """Returns work for a message that stays in memory. The cache would not use it."""
+        return cls(result, inputs=None, generation=-1, expires=0.0)
+
 
 class KeptWork:
     """The cache of one store for planning results that messages need again, by the row of their message. It is limited

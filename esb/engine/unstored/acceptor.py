@@ -1,4 +1,4 @@
-"""The `accept` of a source whose requests are answered in memory."""
+"""The `accept` of a source with `keep = "undelivered"`, whose requests leave no record."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ class UnstoredAcceptor:
             data = message.body if isinstance(message.body, bytes) else await self._collect(id(message), message.body)
             await asyncio.sleep(0)  # requests that pass a step together find its code in the processor's cache
             planned = await acceptor.preparer.prepare_unstored(message, data, started)
-            answering = self._responder.answer(planned, acceptor.reply, message.is_abandoned)
+            answering = self._responder.answer_unrecorded(planned, acceptor.reply, message.is_abandoned)
             reply = await context.wrapper.wrap("reply", message, answering)
         except EsbError as error:
             context.counters.refused(acceptor.route, error.code)

@@ -25,7 +25,7 @@ def esb_open(bus: Bus) -> None:
     """
     from esb.features.erasure.erasures import Erasures, HoldComparison, RunningParts
 
-    erasures = bus.parts.add(Erasures(bus.store, RunningParts(bus.outbound, bus.staged)))
+    erasures = bus.parts.add(Erasures(bus.store, RunningParts(bus.outbound, bus.staged, bus.responder)))
     comparison = HoldComparison(bus.store, bus.cluster.membership)
 
     bus.maintenance.add("legal holds", lambda: erasures.list_held(bus.config), before="pruning")

@@ -54,7 +54,7 @@ class HttpSource(Struct, frozen=True, forbid_unknown_fields=True):
     `http` has methods and path; `{name}` in the path becomes `source.path.name`. `verify` requires a webhook signature.
     `form` reads an HTML form: "fields" makes a JSON object of its fields, "file" takes the uploaded file as the body. A
     body that declares another encoding than `charset` is rejected. `max_body` limits the unpacked body for this route.
-    A caller needs all `scopes`. With `keep = "undelivered"` requests are answered in memory."""
+    A caller needs all `scopes`. With `keep = "undelivered"` requests are only counted."""
 
     http: str
     listener: str = "default"

@@ -103,13 +103,11 @@ async def test_a_target_that_is_down_gives_503_at_once_and_the_result_when_it_is
 
 @pytest.mark.parametrize("name", [name for name in ROUTES if name != "ask"])
 async def test_a_target_that_hangs_gives_504(tmp_path, name):
-    """The timeout differs from the interval of the maintenance, whose timer would pass for that of the caller."""
     async with open_shop(tmp_path, ROUTES[name].replace("5s", "4s")) as harness:
         released = asyncio.Event()
         harness.targets["price"].answer(lambda _: released.wait())
         sender = asyncio.ensure_future(harness.send("price", b"", about={"method": "GET"}))
-        await until(lambda: harness.bus.outbound.lanes["price"].outcomes.commits.in_flight, pause=0)
-        await until(lambda: harness.clock.now() + 4 in harness.clock.due_times(), pause=0)
+        await until(lambda: harness.bus.outbound.lanes["price"].outcomes.commits.in_flight)
         harness.clock.advance(4)
         await until(sender.done)
         assert sender.result().reply.status == 504
@@ -184,8 +182,9 @@ async def test_a_step_that_can_do_without_a_target_goes_on(tmp_path):
         (ROUTES["enrich"] + '\nonce = "{source.method}"', "GET"),
         (ROUTES["target"].replace('"5s"', '"5s", late = "deliver"'), "GET"),
         (f"{OWN}do = [{ENRICH}, {TAP}, {REPLY}]", "GET"),
+        (f'{OWN}do = [{{ store_body_over = "1kB" }}, {ENRICH}, {REPLY}]', "GET"),
     ],
-    ids=["POST", "also writes", "sends a GET for its effect", "once", "late", "taps its result"],
+    ids=["POST", "also writes", "sends a GET for its effect", "once", "late", "taps its result", "refers to its body"],
 )
 @pytest.mark.soak(ci_step=3)
 async def test_any_other_request_gets_202_and_is_carried_out(tmp_path, route, method):
@@ -279,23 +278,21 @@ async def test_a_request_is_not_sent_after_a_disconnect_or_a_crash(tmp_path):
         writer.write(b"GET /p HTTP/1.1\r\nHost: shop\r\n\r\n")
         return writer
 
-    async def has(count):
-        return {item["name"]: item["waiting"] for item in (await bus.ask("/status"))[1]["targets"]}["price"] == count
-
     async with peer.serving(), bus.running(port):
         peer.withholds = True
         callers = [await call()]
         await until(lambda: peer.unanswered == 1)
         callers += [await call(), await call()]
-        await until(lambda: has(3))
+        await callers[1].drain()
         callers[1].close()
-        await until(lambda: has(2))
+        await until(lambda: "its caller has gone" in bus.tail())
         bus.kill()
         peer.withholds = False
         bus.start()
         await bus.ready(port)
-        assert await has(0) and await bus.balanced() and peer.taken.total() == 1
-        assert "2 requests of route price got no result" in json.dumps((await bus.ask("/status"))[1])
+        status = (await bus.ask("/status"))[1]
+        assert [target["waiting"] for target in status["targets"]] == [0, 0, 0]
+        assert await bus.balanced() and peer.taken.total() == 1
         assert (await bus.ask("/ready"))[1]["state"] == "ready"
         for caller in callers:
             caller.close()

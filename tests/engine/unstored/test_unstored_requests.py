@@ -278,7 +278,7 @@ async def test_a_write_waits_for_the_concurrency_and_ends_when_its_caller_leaves
         first = asyncio.ensure_future(call(port, "POST", "first"))
         await until(lambda: backend.seen)
         leaving = asyncio.ensure_future(call(port, "POST", "second"))
-        await until(lambda: not bus.outbound.lanes["old"].queue.idle)
+        await until(lambda: bus.outbound.lanes["old"].queue.in_memory == 2)
         leaving.cancel()
         await until(lambda: "caller has gone" in caplog.text)
         is_free.set()

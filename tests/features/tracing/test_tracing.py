@@ -94,6 +94,23 @@ async def test_a_trace_goes_from_an_http_sender_through_each_stage_and_attempt(t
     assert receiver.requests[0].path == "/v1/traces"
 
 
+async def test_a_request_that_only_reads_has_the_spans_of_a_stored_one(tmp_path: Path, receiver: Receiver):
+    async with peer(*[answer(200, "{}", content_type="application/json")] * 2) as erp:
+        text = f"""[target.erp]
+        http = "GET {erp.url()}"
+        [route.orders]
+        from = {{ http = "GET,POST /orders", reply = "from:route:orders" }}
+        do = [{{ enrich = "erp", with = {{}}, into = "local.order" }}, {{ reply = "{{local.order}}" }}]
+        """
+        async with traced(tmp_path, config_text(receiver, text, bus=f'http = "127.0.0.1:{free_port()}"')) as bus:
+            for method in ("GET", "POST"):
+                await bus.inbound.inject("orders", Incoming(body=b"{}", about={"method": method}))
+    for accept in receiver.spans("accept"):
+        below = {span.name for span in receiver.spans() if span.parent == accept.id}
+        assert below == {"plan orders", "reply orders", "request orders", "deliver erp"}
+    assert len(receiver.spans("accept")) == 2
+
+
 async def test_a_delivery_after_a_restart_continues_the_trace(tmp_path: Path, receiver: Receiver):
     async with peer() as erp:
         async with traced(tmp_path, config_text(receiver, to_http(erp.url(), 'off = "later"'))) as bus:

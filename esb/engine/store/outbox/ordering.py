@@ -20,7 +20,7 @@ from esb.engine.store.outbox import list_line
 from esb.engine.store.outbox.facts import IS_NO_SLIP, IS_NOT_IN_TURN, is_slip, uid_of_slip
 from esb.engine.store.outbox.rows import DELIVERY_CELLS, PendingWrite, Row, fingerprint
 from esb.engine.store.outbox.transaction import Transaction
-from esb.engine.store.records import Stored, StoredDelivery
+from esb.engine.store.records import NewDelivery, Stored, StoredDelivery
 from esb.engine.store.sqlite.bulk_insert import MAX_STATEMENT_ROWS, padded_values, values_clause
 from esb.engine.store.sqlite.selects import select_rows
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID
@@ -39,6 +39,7 @@ _END_CELLS = f"(SELECT line {_OF_LINE} ORDER BY seq LIMIT 1) AS state, (SELECT m
 _LINE_END = f"SELECT {_END_CELLS} FROM (VALUES (?, ?))"
 _SLIP_END = f"SELECT max(line), max(seq) FROM delivery WHERE {_ON_SLIP}"
 _LINE_HEAD = f"SELECT id, state, due FROM delivery WHERE {_AT_TARGET} ORDER BY seq LIMIT 1"
+_EARLIER = f"SELECT 1 FROM delivery INDEXED BY delivery_line WHERE {_AT_TARGET} AND id < ? LIMIT 1"
 _SLIP_HEAD = f"SELECT id, state, due FROM delivery WHERE {_ON_SLIP} ORDER BY seq LIMIT 1"
 _LINE_ENDS = f"SELECT column3 AS number, {_END_CELLS} FROM {{}} WHERE EXISTS (SELECT 1 {_OF_LINE})"
 _WAITING_HEADS = f"""SELECT json_group_object(CAST(head.id AS TEXT), ended.id), {list_line.WITH_LISTS}
@@ -109,6 +110,12 @@ def read_awaited(db: sqlite3.Connection, target: str, key: str) -> int | None:
         return None
     is_behind = head.due is None and not is_slip(key) and list_line.is_behind_others(db, head.row)
     return list_line.first_of_target(db, target) if is_behind else head.row
+
+
+def has_earlier(db: sqlite3.Connection, delivery: NewDelivery, number: int) -> bool:
+    """Whether the line of a delivery that is not stored has one that was planned before it, so has a lower `number`."""
+    keys = [key for key in (delivery.order_key, delivery.former_order_key) if key is not None]
+    return any(db.execute(_EARLIER, (delivery.target, index_of(db, key), number)).fetchone() for key in keys)
 
 
 def last_row(db: sqlite3.Connection) -> int:

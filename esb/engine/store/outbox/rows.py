@@ -21,6 +21,7 @@ from esb.engine.store.records import (
     Acceptance,
     BusinessKeys,
     DuplicatePolicy,
+    MessageState,
     NewBody,
     NewDelivery,
     NewMessage,
@@ -51,13 +52,13 @@ _decode_keys = msgspec.msgpack.Decoder(dict[str, str | list[str]]).decode
 MESSAGE_CELLS = Columns("""id, uid, made, parent, part, last, root, caller, route, table_hash, accepted_at, stage,
 state, reason, open, worst, body, headers, source, keys, trace, expires, fingerprint, closed_at, cause""")
 DELIVERY_CELLS = Columns("""id, message, target, nr, state, due, order_key, seq, line, body, size, params, expires,
-error, fingerprint, ended_at, since, maybe_sent""")
+error, fingerprint, ended_at, since, maybe_sent, attempts, note, cause""")
 """The rows of a pending write, as `add_messages` and `add_deliveries` build them."""
 _ID, _UID, _STATE = MESSAGE_CELLS.positions("id", "uid", "state")
 
 END_SEVERITY = {"superseded": 1, "dropped": 2, "delivered": 3, "expired": 4, "dead": 5}
 """How severe the end of a delivery is. The most severe of a message's deliveries decides the message's own end."""
-STATE_BY_SEVERITY = ("done", "superseded", "dropped", "done", "expired", "dead")
+STATE_BY_SEVERITY: tuple[MessageState, ...] = ("done", "superseded", "dropped", "done", "expired", "dead")
 """The end state of a message, by the severity of its worst delivery."""
 
 _REPLYING_ORIGINS = frozenset(("call", "gathered", "route"))
@@ -165,6 +166,8 @@ def prepare_acceptance(
     """
     pending_write = PendingWrite(acceptance, future)
     add_messages(pending_write, (acceptance.message,), numbers, now=now, sha256=acceptance.payload)
+    if acceptance.history is not None:
+        pending_write.reply_notices = None  # its replies were passed on in memory
     accepted = pending_write.messages[0]
     pending_write.outcome = Stored(
         uid=accepted[_UID], state=accepted[_STATE], message=accepted[_ID], deliveries=pending_write.rows
@@ -357,9 +360,12 @@ def add_deliveries(
                 delivery.expires,
                 delivery.reason,
                 fingerprint(delivery.reason) if state == "parked" else None,
-                now if has_ended else None,  # ended_at
+                (delivery.ended_at or now) if has_ended else None,
                 planned_at if planned_at > now else None,  # since
                 1 if delivery.maybe_sent else 0,
+                delivery.attempts,
+                delivery.note,
+                delivery.cause,
             )
         )
         if due is not None and due <= now:

@@ -56,6 +56,8 @@ EXISTS (SELECT 1 FROM message child WHERE child.parent = m.id)
 FROM (SELECT t.message, t.mode, t.mode IN {_BLOCKING_MODES} AND own.made <> 'call' AS blocks
 FROM turn t LEFT JOIN message own ON own.id = t.message WHERE t.line = ? AND t.key = ? ORDER BY t.seq LIMIT 1) head
 LEFT JOIN message m ON m.id = head.message"""
+_EARLIER = """SELECT 1 FROM turn t CROSS JOIN message m ON m.id = t.message
+WHERE t.line = ? AND t.key = ? AND m.accepted_at <= ? LIMIT 1"""
 _BEGIN = f"UPDATE message SET stage = substr(stage, {len(TURN_PREFIX) + 1}) WHERE id = ?"
 
 Line = tuple[str, str]
@@ -187,6 +189,11 @@ def read_first(db: sqlite3.Connection, line: Line) -> First | None:
     name, key = line
     cells = db.execute(_FIRST, (name, index_of(db, key))).fetchone()
     return None if cells is None else First(*cells)
+
+
+def has_earlier(db: sqlite3.Connection, turn: Turn, accepted_at: float) -> bool:
+    """Whether the queue of this turn's key has a message that was accepted by this time."""
+    return db.execute(_EARLIER, (turn.line, index_of(db, turn.key), accepted_at)).fetchone() is not None
 
 
 def is_unfinished(db: sqlite3.Connection, row: int, mode: str) -> bool:

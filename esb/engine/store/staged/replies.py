@@ -4,6 +4,7 @@ Each is saved in the transaction of the plan or delivery that produced it."""
 from __future__ import annotations
 
 import sqlite3
+from collections.abc import Sequence
 from typing import Protocol
 
 import msgspec
@@ -126,16 +127,23 @@ def without_cookies(reply: bytes) -> bytes:
     return msgspec.msgpack.encode(msgspec.structs.replace(decoded, cookies=())) if decoded.cookies else reply
 
 
-def answer_from_reply(reply: bytes) -> Answer:
-    """Turns a target's stored reply into an Answer."""
-    decoded = unpack_response(reply, Reply)
+def answer_of_reply(reply: Reply) -> Answer:
+    """Turns a target's reply into an Answer."""
     return Answer(
-        status=decoded.status,
-        body=decoded.body,
-        media_type=decoded.media_type,
-        headers=decoded.headers,
-        further=decoded.further,
+        status=reply.status, body=reply.body, media_type=reply.media_type, headers=reply.headers, further=reply.further
     )
+
+
+def describe_unused_reply(*, has_reply: bool) -> str:
+    """Returns the reason of a called message whose reply nobody takes."""
+    return "its caller already had a reply" if has_reply else "late: no caller waits for its reply"
+
+
+def describe_missing_reply(family: Sequence[tuple[str, str]]) -> str:
+    """Returns why a called route gives no reply, from the state and the reason of each of its planned messages."""
+    ends = [(state, reason) for state, reason in family if state != "open"]
+    state, reason = next((end for end in ends if end[0] in HELD_STATES), (ends or [("", "")])[0])
+    return ": ".join(filter(None, (NO_REPLY, "" if state == "done" else state, reason)))
 
 
 def deliver_replies(transaction: Transaction, senders: Senders) -> None:
@@ -184,9 +192,7 @@ def _answer_caller(
         if answer is not None and answer.status and not known:
             step_requests.save_sender_answer(transaction, root.row, answer)  # for a release of the caller
         if answer is not None:
-            transaction.db.execute(
-                _NOTE, ("its caller already had a reply" if known else "late: no caller waits for its reply", row)
-            )
+            transaction.db.execute(_NOTE, (describe_unused_reply(has_reply=known), row))
         return
     if spec is not None and not target and spec.late == "expire" and call.expires is not None:
         transaction.db.execute(_ENDS, (call.expires, call.expires, row, spec.target))
@@ -232,9 +238,7 @@ def _missing_reply_reason(db: sqlite3.Connection, called: int) -> str:
     family = db.execute(f"{WITH_SUCCESSORS} SELECT stage, state, reason FROM down", {"top": called}).fetchall()
     if any(stage for stage, _, _ in family):
         return ""
-    ends = [(state, reason) for _, state, reason in family if state != "open"]
-    state, reason = next((end for end in ends if end[0] in HELD_STATES), (ends or [("", "")])[0])
-    return ": ".join(filter(None, (NO_REPLY, "" if state == "done" else state, reason)))
+    return describe_missing_reply([(state, reason) for _, state, reason in family])
 
 
 def _end_call(transaction: Transaction, call: RouteCall, answer: Answer, cause: Cause = "") -> None:

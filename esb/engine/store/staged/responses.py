@@ -30,8 +30,7 @@ def pass_on(transaction: Transaction, item: Settlement, state: str) -> None:
         route = f"{ROUTE_PREFIX}{row.values[RESPONSE_ROUTE_KEY]}"
         transaction.reply_notices.append((row.message, Answer(reason=f"{state}: {item.reason}"), route))
     elif state == "delivered":
-        reply = None if item.response is None else unpack_response(item.response, Reply)
-        add_successor(transaction, row, _message_of(row, reply, transaction.now))
+        add_successor(transaction, row, message_of_response(item, transaction.now))
 
 
 def add_successor(transaction: Transaction, delivery: StoredDelivery, new: NewMessage) -> None:
@@ -43,10 +42,12 @@ def add_successor(transaction: Transaction, delivery: StoredDelivery, new: NewMe
     transaction.has_new_responses = True
 
 
-def _message_of(row: StoredDelivery, reply: Reply | None, now: float) -> NewMessage:
+def message_of_response(outcome: Settlement, now: float) -> NewMessage:
     """Builds the message for the `response` route from a target's reply. It has the stage of a release, so the running
     configuration plans it and saves its keys. Without a reply it is quarantined.
     """
+    row = outcome.delivery
+    reply = None if outcome.response is None else unpack_response(outcome.response, Reply)
     response = reply or Reply(status=0, media_type="")
     source: dict[str, Any] = {
         "target": row.target,

@@ -12,11 +12,14 @@ from msgspec.structs import replace
 from esb.engine.store.outbox.accounting import WAITING_STATES
 from esb.engine.store.outbox.rows import unpack_response
 from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.records import AttemptRecord
 from esb.message.causes import Cause
 from esb.plugin.remote_steps import Answer, requested_route
 
-TRIED = """SELECT 1 FROM attempt WHERE delivery = ? AND class NOT IN ('permanent', 'throttled', 'auth')
-AND code NOT IN ('D411', 'D412', 'D413', 'D414', 'D415', 'D481', 'D487') LIMIT 1"""
+_REFUSING_CLASSES = ("permanent", "throttled", "auth")
+_UNSENT_CODES = ("D411", "D412", "D413", "D414", "D415", "D481", "D487")
+TRIED = f"""SELECT 1 FROM attempt WHERE delivery = ? AND class NOT IN {_REFUSING_CLASSES}
+AND code NOT IN {_UNSENT_CODES} LIMIT 1"""
 """Finds an attempt that has reached its target, which did not simply refuse it."""
 _NUMBER = "UPDATE answer SET nr = ? WHERE message = ? AND step = ? AND data IS NULL AND nr IS NULL"
 REQUEST_COLUMNS = "message, id, target, nr, state, due, expires, maybe_sent, error, cause"
@@ -129,6 +132,11 @@ def _is_overdue(row: RequestRow, now: float) -> bool:
 def failure_of(db: sqlite3.Connection, row: RequestRow) -> Answer:
     """Returns the failed answer for a request that got no response, which says whether the target may have acted."""
     return Answer(reason=row.error or row.state, unsure=may_have_acted(db, row), rejected=row.cause == "rejected")
+
+
+def has_reached_target(attempt: AttemptRecord) -> bool:
+    """`TRIED` for an attempt in memory."""
+    return attempt.kind not in _REFUSING_CLASSES and attempt.code not in _UNSENT_CODES
 
 
 def may_have_acted(db: sqlite3.Connection, row: RequestRow) -> bool:

@@ -25,12 +25,9 @@ WHERE m.made IN {AWAITED_ORIGINS} AND m.route IN (SELECT value FROM json_each(?)
 _MESSAGE: Final = Columns("m.id, m.state, m.reason")
 _UNFINISHED: Final = f"""{_FAMILY} SELECT {_MESSAGE} FROM family CROSS JOIN message m ON m.id = family.id
 WHERE m.state IN {_UNFINISHED_STATES}"""
-_DELIVERY: Final = Columns("d.id, d.target, d.nr, d.state, d.expires, d.maybe_sent, m.route, a.class AS kind, a.code")
-_UNDELIVERED: Final = f"""{_FAMILY} SELECT {_DELIVERY} FROM family CROSS JOIN message m ON m.id = family.id
-CROSS JOIN delivery d ON d.message = m.id
-LEFT JOIN attempt a ON a.delivery = d.id AND a.n = (SELECT max(n) FROM attempt WHERE delivery = d.id)
+_DELIVERY: Final = Columns("d.id, d.target, d.state, d.expires, d.maybe_sent")
+_UNDELIVERED: Final = f"""{_FAMILY} SELECT {_DELIVERY} FROM family CROSS JOIN delivery d ON d.message = family.id
 WHERE d.state <> 'delivered'"""
-_TARGETS: Final = f"{_FAMILY} SELECT d.id, d.target FROM family CROSS JOIN delivery d ON d.message = family.id"
 _LAST_ATTEMPTS: Final = f"""{_FAMILY} SELECT d.target, a.params FROM family
 CROSS JOIN delivery d ON d.message = family.id
 LEFT JOIN attempt a ON a.delivery = d.id AND d.state <> 'delivered'
@@ -62,15 +59,8 @@ def read_unfinished(db: sqlite3.Connection, uid: str, routes: Sequence[str]) -> 
 
 
 def read_undelivered(db: sqlite3.Connection, uid: str, routes: Sequence[str]) -> list[Any]:
-    """Returns the deliveries of a request, and of the messages made of it, that have not succeeded. Each has the `kind`
-    and `code` of its last failure, or None.
-    """
+    """Returns the deliveries of a request, and of the messages made of it, that have not succeeded."""
     return list(map(_DELIVERY.read, db.execute(_UNDELIVERED, (uid, msgspec.json.encode(routes)))))
-
-
-def read_targets(db: sqlite3.Connection, uid: str, routes: Sequence[str]) -> dict[int, str]:
-    """Returns the target of each delivery of a request and of the messages made of it, by the delivery's row."""
-    return dict(db.execute(_TARGETS, (uid, msgspec.json.encode(routes))))
 
 
 def read_refused_values(db: sqlite3.Connection, uid: str, routes: Sequence[str]) -> list[tuple[str, Sequence[str]]]:

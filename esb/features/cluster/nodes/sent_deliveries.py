@@ -23,6 +23,7 @@ from esb.errors import StoreError, describe
 from esb.features.cluster.rabbitmq.wire_format import DeliveryReceipt
 from esb.features.cluster.store import broker_sent
 from esb.features.cluster.store.broker_sent import SendingState, SentRow
+from esb.plugin.targets import Reply
 
 log = logging.getLogger("esb.cluster")
 
@@ -182,9 +183,23 @@ class SentDeliveries:
             sent=receipt.sent,
             response=receipt.response,
         )
+        if delivery.on_outcome is not None:
+            return self._pass_to_request(settlement, delivery.on_outcome)
         future = self._store.settle(settlement)
         future.add_done_callback(lambda done: self._on_settled(delivery, receipt, done))
         return future
+
+    def _pass_to_request(
+        self, settlement: Settlement, on_outcome: Callable[[Settlement, Reply | None], None]
+    ) -> asyncio.Future[SettlementResult]:
+        """Gives an outcome to the request in memory that waits for it, and that saves it with its record."""
+        delivery = settlement.delivery
+        self.unmark_sent(delivery)
+        window = self._windows.get(delivery.target)
+        if window is not None:
+            window.release(delivery)
+        on_outcome(settlement, None if settlement.reply is None else decode_reply(settlement.reply))
+        return settled_future("done")
 
     def _on_settled(
         self, delivery: StoredDelivery, receipt: DeliveryReceipt, done: asyncio.Future[SettlementResult]
