@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import statistics
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 
 CALLERS = 16
 WARM_UP_S = 0.5
@@ -18,7 +18,7 @@ Call = Callable[[int], Awaitable[object]]
 """Sends one request as the caller with this number. Raises an error when the response is wrong."""
 
 
-async def response_times(call: Call, seconds: float) -> list[float]:
+async def response_times(call: Call, seconds: float, callers: int = CALLERS) -> list[float]:
     """The seconds that each response took."""
     times: list[float] = []
     ends = time.perf_counter() + seconds
@@ -28,8 +28,12 @@ async def response_times(call: Call, seconds: float) -> list[float]:
             await call(caller)
             times.append(time.perf_counter() - started)
 
-    await asyncio.gather(*map(keep_calling, range(CALLERS)))
+    await asyncio.gather(*map(keep_calling, range(callers)))
     return times
+
+
+def median_and_p99(times: Sequence[float]) -> tuple[float, float]:
+    return statistics.median(times), statistics.quantiles(times, n=100, method="inclusive")[98]
 
 
 async def compare(through_esb: Call, direct: Call, seconds: float = 2.0, rounds: int = 3) -> None:
@@ -42,7 +46,7 @@ async def compare(through_esb: Call, direct: Call, seconds: float = 2.0, rounds:
             times += await response_times(call, seconds)
     figures = []
     for name, (_, times) in sides.items():
-        median, p99 = statistics.median(times), statistics.quantiles(times, n=100, method="inclusive")[98]
+        median, p99 = median_and_p99(times)
         figures.append((median, p99))
         print(f"{name:7} median {median * 1000:7.2f} ms   p99 {p99 * 1000:7.2f} ms   {len(times)} responses")
     (median, p99), (direct_median, direct_p99) = figures
