@@ -166,22 +166,22 @@ def esb_to_sql(name: str, changes: Mapping[str, str]) -> Product:
 
 
 def ways_to_sql() -> list[Product]:
-    """This bus with the options for a large file."""
+    """This bus with other usual settings for a large file."""
     id_column = 'id_column = "delivery_id"'
-    size = {'split = "rows"': 'split = "rows", size = 500'}
+    upsert = {id_column: 'upsert = "id"'}
     keys = {"[route.sales]": '[route.sales]\nkeys = { sale = "{body.id}" }'}
     mapped = {"[route.sales]": f"{SALE_MAP}\n[route.sales]", "{ write": '{ map = "sale" }, { write'}
     return [
-        esb_to_sql("esb with size and a map", size | mapped | {id_column: ""}),
+        esb_to_sql("esb with a map", mapped | {id_column: ""}),
         replace(esb_to_sql("esb replacing with a map", mapped | {id_column: 'replace = "all"'}), replaces=True),
-        esb_to_sql("esb with batch", {id_column: "batch = { count = 500 }"}),
-        esb_to_sql("esb with size", size | {id_column: ""}),
+        esb_to_sql("esb without IDs", {id_column: ""}),
+        replace(esb_to_sql("esb with upsert", upsert), table_elements=["PRIMARY KEY (id)"]),
         replace(
-            esb_to_sql("esb with size and bad rows", size | {id_column: ""}),
+            esb_to_sql("esb with bad rows", {id_column: ""}),
             table_elements=["CHECK (id % 1000 <> 321)"],
             is_refused=lambda number: number % 1000 == 321,
         ),
-        replace(esb_to_sql("esb with size and keys", size | keys), table_elements=[ID_COLUMN]),
+        replace(esb_to_sql("esb with keys", keys), table_elements=[ID_COLUMN]),
     ]
 
 

@@ -19,8 +19,7 @@ if TYPE_CHECKING:
 def esb_slots(setup: Setup) -> None:
     from esb.admin.monitoring.traffic_meter import TrafficMeter
 
-    joined = TrafficMeter(setup.slots.counters, setup.clock)
-    meter = setup.parts.add(TrafficMeter(setup.slots.counters, setup.clock, joined))
+    meter = setup.parts.add(TrafficMeter(setup.slots.counters, setup.clock))
     setup.slots.counters = meter
     setup.store.listeners.on_counted = meter.count_made
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sqlite3
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -16,8 +17,11 @@ from msgspec.structs import replace
 from esb.admin.request_parsing import BusNotRunning
 from esb.admin.store.backup import back_up_open
 from esb.admin.store.journal_offline import commit_offline, open_as_migrated
+from esb.clock import SystemClock
 from esb.engine.store.outbox.engine_queries import body_sha256
 from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.parts.dividing import divide
+from esb.engine.store.parts.on_demand import Divide, Run, run_on_rows
 from esb.engine.store.reader import StoreReader, open_reader
 from esb.engine.store.sqlite.body_files import BodyFiles
 from esb.engine.store.store import Store
@@ -85,12 +89,25 @@ class StoreAccess(Struct, frozen=True, kw_only=True):
             return None
 
 
+def query_on_rows(run: Run, divide_part: Divide) -> Query:
+    """Returns a `Query` that divides the parts of many rows whose single rows a query function asks for."""
+
+    async def query(call: Callable[..., T], /, *arguments: Any, **options: Any) -> T:
+        return await run_on_rows(run, divide_part, lambda db: call(db, *arguments, **options))
+
+    return query
+
+
 def writable_access(store: Store) -> StoreAccess:
     """Full access to a store that is open in this process."""
+
+    def divide_part(part: int) -> Awaitable[None]:
+        return store.write(partial(divide, message=part))
+
     return StoreAccess(
         node=store.node,
-        query=store.query,
-        act=store.write,
+        query=query_on_rows(store.query, divide_part),
+        act=partial(run_on_rows, store.write, divide_part),
         bodies=store.bodies,
         backup=partial(back_up_open, store),
         store=store,
@@ -105,10 +122,18 @@ def open_read_access(data: Path, seconds: float = 30.0) -> Iterator[StoreAccess]
 
 
 def _access_by(reader: StoreReader, data: Path) -> StoreAccess:
-    async def query(call: Callable[..., T], /, *arguments: Any, **options: Any) -> T:
-        return reader.query(call, *arguments, **options)
+    bodies = BodyFiles(data / "bodies", durable=True)
 
-    return StoreAccess(node=reader.node(), query=query, bodies=BodyFiles(data / "bodies", durable=True))
+    async def run(call: Callable[[sqlite3.Connection], T]) -> T:
+        return reader.query(call)
+
+    async def divide_part(part: int) -> None:
+        """Fails beside a running bus, which may have the part in memory."""
+        transaction = commit_offline(data, partial(divide, message=part), SystemClock().now())
+        reader.reopen()
+        bodies.remove(transaction.removed_files)
+
+    return StoreAccess(node=reader.node(), query=query_on_rows(run, divide_part), bodies=bodies)
 
 
 @contextmanager

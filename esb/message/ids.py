@@ -6,9 +6,11 @@ from __future__ import annotations
 import hashlib
 import os
 import re
+from collections.abc import Iterable
 from typing import Final
 
 UID_PATTERN: Final = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+DERIVED_UID_PATTERN: Final = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-8[0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}")
 _VARIANTS: Final = {f"{digit:x}": "89ab"[digit & 3] for digit in range(16)}
 _REFILL_COUNT = 4096
 _random_bits: list[int] = []
@@ -57,6 +59,23 @@ class NumberedUids:
 
     def uid(self, number: int) -> str:
         return f"{self._head}{self._first + number:012x}"
+
+    @staticmethod
+    def after(uid: str, distance: int) -> str:
+        """Returns the uid whose number is so much higher than that of this one."""
+        return f"{uid[:24]}{int(uid[24:], 16) + distance:012x}"
+
+    @staticmethod
+    def all_after(uid: str, distances: Iterable[int]) -> list[str]:
+        """Like `after`, for many distances."""
+        head = uid[:24]
+        first = int(uid[24:], 16)
+        return [f"{head}{first + distance:012x}" for distance in distances]
+
+    @staticmethod
+    def distance(first: str, second: str) -> int:
+        """Returns the difference between the numbers of two uids of the same parts."""
+        return int(second[24:], 16) - int(first[24:], 16)
 
 
 def uid_of_source_id(route: str, source_id: str) -> str:

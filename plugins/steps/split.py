@@ -37,7 +37,7 @@ class SplitOptions(Struct, frozen=True, forbid_unknown_fields=True):
     `carry` are values of the whole message that every part sees as `parent.NAME`. With `whole` the entire input is read
     before the first part is made. `once`, `keys` and `order_by` are evaluated for each part. With `keep =
     "undelivered"` a part that is delivered at once is only counted, not stored. With more invalid parts than `max_bad`
-    no part is made. Up to `size` rows are stored as one part.
+    no part is made. At most `size` rows are stored and sent together.
     """
 
     path: str
@@ -48,7 +48,7 @@ class SplitOptions(Struct, frozen=True, forbid_unknown_fields=True):
     keep: Literal["all", "undelivered"] = "all"
     max_bad: int | str | None = None
     order_by: Template | None = None
-    size: Annotated[int, Meta(ge=1, le=5000)] = 1
+    size: Annotated[int, Meta(ge=1, le=5000)] = 500
 
 
 class Split:

@@ -1,4 +1,4 @@
-"""No action of an operator loses or doubles a row of a split with `size`, and no figure takes a part for one row."""
+"""No action of an operator loses or doubles a row of a part, and no figure takes a part for one row."""
 
 import json
 import sqlite3
@@ -13,15 +13,13 @@ from support.workbooks import workbook
 
 from esb.admin.control_bus import create_control_bus
 from esb.admin.endpoints import find_endpoint
-from esb.cli.monitoring import messages as commands
-from esb.cli.output import CommandError
 from esb.cli.repair import dead_letters
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.outbox.repairs import REPAIRS_BOOK
+from esb.errors import StoreError
 from esb.features.canary.control import start_configured
 from esb.features.canary.queries import read_outcomes
 from esb.features.canary.slot import CanarySlot
-from esb.features.erasure.store.erasure import read_unfinished
 from esb.features.quality.commands import bad_share
 from esb.features.replay import verb_commands
 from esb.features.report.commands import _failed_share
@@ -65,6 +63,11 @@ BOTH = ('["db"]', '["db", "log"]')
 WITHOUT_DB = (CONFIG[CONFIG.index("[target.db]") : CONFIG.index("[target.new]")], "")
 
 
+@pytest.fixture(autouse=True)
+def small_parts(monkeypatch):
+    monkeypatch.setattr("esb.engine.staged.row_parts.MIN_PART_ROWS", 2)
+
+
 def changed(text, changes):
     for old, new in changes:
         assert old in text
@@ -77,10 +80,10 @@ class Shop:
         self.harness, self.folder, self.text = harness, folder, text
 
     async def get(self, path, **fields):
-        return await find_endpoint("GET", path).handler(create_control_bus(self.harness.bus), fields)
+        return await find_endpoint("GET", path).run(create_control_bus(self.harness.bus), fields)
 
     async def post(self, path, **fields):
-        handler = find_endpoint("POST", path).handler
+        handler = find_endpoint("POST", path).run
         response = await handler(create_control_bus(self.harness.bus), {"actor": "ada", "reason": "a test", **fields})
         await self.harness.advance(2)
         return response
@@ -149,26 +152,25 @@ async def test_a_replay_of_changes_sends_only_the_changed_rows(tmp_path):
         assert shop.numbers() == [1, 1, 3, 9, 9]
 
 
-async def test_the_key_of_one_row_does_not_replay_its_whole_part(tmp_path, monkeypatch):
+async def test_the_key_of_one_row_replays_only_that_row(tmp_path, monkeypatch):
     async with open_shop(tmp_path) as shop:
-        await shop.load(1, -2, 3)
-        trace = await shop.get("/trace/{id}", id="A0")
+        await shop.load(1, 2, 3)
+        trace = await shop.get("/trace/{id}", id="A1")
         monkeypatch.setattr(verb_commands, "call_api", lambda *_, **__: trace)
-        with pytest.raises(CommandError, match="part of 3 rows"):
-            verb_commands._choose(None, "A0", None, None)
-        chosen = verb_commands._choose(None, trace["journeys"][-1]["id"], None, None)
-        assert "all 2 rows" in (await shop.post("/send-again", id=chosen))["warnings"][0]
-        assert shop.numbers() == [1, 1, 3, 3]
+        await shop.post("/send-again", id=verb_commands._choose(None, "A1", None, None))
+        assert shop.numbers() == [1, 2, 2, 3]
 
 
-@pytest.mark.parametrize(("to", "moved"), [('"new", "log"', [-2]), ('"log"', []), ('"new"', [])])
-async def test_a_replay_moves_a_single_row_to_no_target_that_its_part_has(tmp_path, to, moved):
-    async with open_shop(tmp_path, BOTH) as shop:
-        await shop.load(1, -2, 3)
-        await shop.apply(('"db", "log"', to))
-        await shop.replay("dead")
-        assert (shop.logged(), shop.numbers("other")) == ([-2, 1, 3], moved)
-        assert len(await shop.held("dead")) == 1 - len(moved)
+async def test_a_damaged_part_is_listed_as_one_message_and_is_not_replayed(tmp_path):
+    async with open_shop(tmp_path) as shop:
+        await shop.load(1, 2, 3)
+        await shop.send("sku,n\nB,4\nC,5\n")
+        damage = "UPDATE body SET data = x'00' WHERE id = (SELECT body FROM message WHERE id = (SELECT min(message) FROM joined))"
+        await shop.harness.bus.store.write(lambda transaction: transaction.db.execute(damage).rowcount)
+        listed = (await shop.get("/messages"))["messages"]
+        assert sorted(item["keys"]["sku"] for item in listed if item["keys"]) == ["A0, A1, A2", "B", "C"]
+        with pytest.raises(StoreError, match="has many rows"):
+            await shop.post("/send-again", id=f"{listed[-2]['id']}.db", through="sent")
 
 
 async def test_a_moved_target_gives_its_successor_each_row_once(tmp_path):
@@ -188,11 +190,11 @@ async def test_a_moved_target_gives_its_successor_each_row_once(tmp_path):
     [
         ([NO_SIGN], [1, 2], [], []),
         ([('["db"]', '["new"]')], [], [-2, 1], []),
-        ([('["db"]', '["api"]'), (", size = 50", "")], [], [], ["db"]),
-        ([("int(body.n)", "6 / (int(body.n) + 2)")], [], [], ["db"]),
+        ([('["db"]', '["api"]'), (", size = 50", "")], [], [], []),
+        ([("int(body.n)", "6 / (int(body.n) + 2)")], [2], [], ["db"]),
     ],
 )
-async def test_a_waiting_part_is_updated_or_parked_as_a_whole(tmp_path, changes, stock, other, parked):
+async def test_each_row_of_a_waiting_part_is_updated_or_parked(tmp_path, changes, stock, other, parked):
     async with open_shop(tmp_path) as shop:
         await shop.post("/pause", scope="target", name="db")
         await shop.load(1, -2)
@@ -203,16 +205,13 @@ async def test_a_waiting_part_is_updated_or_parked_as_a_whole(tmp_path, changes,
         assert [item.target for item in await shop.held("parked")] == parked
 
 
-async def test_a_waiting_part_is_parked_while_its_target_has_batch(tmp_path):
+async def test_a_waiting_part_is_divided_when_its_target_gets_batch(tmp_path):
     batch = ('table = "stock"', 'table = "stock"\nbatch = { count = 5, wait = "1s" }')
     async with open_shop(tmp_path) as shop:
         await shop.post("/pause", scope="target", name="db")
         await shop.load(1, 2)
         await shop.apply(batch, (", size = 50", ""))
         await shop.post("/resume", scope="target", name="db")
-        assert ["without batch" in item.reason for item in await shop.held("parked")] == [True]
-        await shop.apply(batch[::-1])
-        await shop.post("/held/{kind}/release", kind="parked", all=True)
         assert shop.numbers() == [1, 2]
 
 
@@ -226,14 +225,13 @@ async def test_a_release_compares_the_keys_of_later_parts(tmp_path, more, encryp
     assert ["overwrites a newer value" in text for text in warnings] == [True] * ("B" in more)
 
 
-async def test_a_part_is_printed_with_its_failures_and_few_of_its_keys(tmp_path, capsys):
-    async with open_shop(tmp_path) as shop:
-        await shop.load(*range(-1, 49))
-        trace = await shop.get("/trace/{id}", id="A1")
-    commands._print_journeys(trace)
-    assert "49 rows. 1 more failed" in capsys.readouterr().out
-    commands.print_message(trace["journeys"][-1])
-    assert "A9 and 40 more\ndecision: 50 rows from line 2\n" in capsys.readouterr().out
+async def test_an_outdated_row_names_the_newer_row_of_a_later_part(tmp_path):
+    async with open_shop(tmp_path, UPSERT) as shop:
+        await shop.send("sku,n\nA,1\nB,-2\n")
+        await shop.send("sku,n\nC,3\nD,4\nB,5\n")
+        (warning,) = (await shop.post("/held/{kind}/release", kind="dead", all=True))["warnings"]
+        newer = (await shop.get("/messages", key="sku=B"))["messages"][0]
+    assert newer["id"] in warning
 
 
 @pytest.mark.parametrize("size", [1, 50])
@@ -262,18 +260,18 @@ async def test_an_erasure_drops_no_waiting_row_of_others(tmp_path, is_late):
         await shop.apply(*[key] * is_late)
         await shop.post("/subject/erase", subject="customer=anna-4711")
         await shop.post("/resume", scope="target", name="db")
-        assert shop.numbers() == ([1, 2, 3] if is_late else [1, 3])
+        assert shop.numbers() == [1, 3]
 
 
 async def test_an_export_has_the_row_of_its_subject_and_no_other(tmp_path):
     async with open_shop(tmp_path, encrypt=True) as shop:
         await shop.load(1, 2, 3)
         exported = await shop.post("/subject/export", subject="sku=A1")
-    assert ([row["body"]["text"] for row in exported["rows"]], exported["exported"]) == (["sku,n\nA1,2\n"], [])
+    assert [row["body"]["text"] for row in exported["exported"]] == ["sku,n\nA1,2\n"]
 
 
 @pytest.mark.parametrize("is_late", [False, True])
-async def test_a_row_that_leaves_its_part_after_its_erasure_is_erased_too(tmp_path, is_late):
+async def test_an_erased_row_of_a_waiting_part_becomes_no_dead_letter(tmp_path, is_late):
     key = ("keys = {", 'keys = { customer = "{body.customer}",')
     async with open_shop(tmp_path, *[key] * (not is_late)) as shop:
         await shop.post("/pause", scope="target", name="db")
@@ -282,16 +280,13 @@ async def test_a_row_that_leaves_its_part_after_its_erasure_is_erased_too(tmp_pa
         await shop.post("/subject/erase", subject="customer=anna-4711")
         await shop.post("/resume", scope="target", name="db")
         await finish(shop.harness)
-        if is_late:  # without the key it is shared, and the erasure waits for it
-            assert [len(item.shared) for item in await shop.harness.bus.store.read(read_unfinished)] == [1]
-            await shop.post("/subject/erase", subject="customer=anna-4711")
-        assert [item.reason[:6] for item in await shop.held("dead")] == ["line 4"]
+        assert len(await shop.held("dead")) == 1
 
 
-async def test_a_canary_that_only_adds_size_finds_no_difference(tmp_path):
+async def test_a_canary_that_only_changes_size_finds_no_difference(tmp_path):
     (tmp_path / "next.toml").write_text(CONFIG)
     canary = ("[bus]", '[bus]\ncanary = { config = "next.toml", share = "100%" }')
-    async with open_shop(tmp_path, canary, (", size = 50", "")) as shop:
+    async with open_shop(tmp_path, canary, ("size = 50", "size = 1")) as shop:
         await start_configured(shop.harness.bus)
         await shop.load(1, -2, "x", 4)
         evidence = shop.harness.bus.parts[CanarySlot].trial.evidence

@@ -258,14 +258,14 @@ def test_each_way_to_the_database_has_its_options(tmp_path: Path) -> None:
         product.command("file_to_sql", Place(tmp_path, "postgresql://esb@127.0.0.1:1234/postgres", 2345, ""))
         load(tmp_path / "routes.toml", load_plugins())
         text = (tmp_path / "routes.toml").read_text()
-        options.append([key for key in ("batch", "size", "id_column", "keys", "map", "replace") if f"{key} = " in text])
+        options.append([key for key in ("upsert", "id_column", "keys", "map", "replace") if f"{key} = " in text])
     assert options == [
-        ["size", "map"],
+        ["map"],
         ["map", "replace"],
-        ["batch"],
-        ["size"],
-        ["size"],
-        ["size", "id_column", "keys"],
+        [],
+        ["upsert"],
+        [],
+        ["id_column", "keys"],
     ]
 
 

@@ -14,6 +14,7 @@ MAY_NAME_THE_FOLDER = {
     "esb/features/workers/backup.py",
     "esb/features/workers/message_forwarding.py",
     "esb/engine/store/opening.py",
+    "esb/engine/store/startup.py",
     "esb/admin/store/backup.py",
     "esb/engine/store/sqlite/body_file.py",
     "esb/testing/recordings/capture.py",

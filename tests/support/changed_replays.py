@@ -11,7 +11,8 @@ from esb.features.replay.planned_commands import _try_stores
 
 async def warnings_of_changes(harness):
     planning = Planning(harness.bus.config, harness.bus.registry, command=CHANGED)
-    _, _, warnings = await _try_stores(planning, planning.config, {"kind": "delivered", "all": True, "changed": True})
+    request = {"kind": "delivered", "all": True, "changed": True}
+    _, _, warnings = await _try_stores(None, planning, planning.config, request)
     return warnings
 
 

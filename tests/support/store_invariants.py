@@ -8,13 +8,15 @@ from typing import Final
 from esb.engine.store.outbox.accounting import WAITING_STATES, check_accounting, totals_balance
 from esb.engine.store.outbox.facts import IS_NO_SLIP
 from esb.engine.store.outbox.list_line import list_key
+from esb.engine.store.parts.registry import count_rows_of
 from esb.plugin.remote_steps import ROUTE_PREFIX
 
 _IS_BEHIND: Final = """EXISTS (SELECT 1 FROM delivery e WHERE e.target = d.target AND e.order_key = d.order_key
 AND e.line IS NOT NULL AND e.seq < d.seq)"""
 _IS_BEHIND_CROSSING: Final = f"""EXISTS (SELECT 1 FROM delivery e WHERE e.target = d.target AND e.line IS NOT NULL
 AND e.{IS_NO_SLIP} AND (e.order_key = :any) <> (d.order_key = :any) AND e.seq < d.seq)"""
-_WAITING: Final = f"SELECT target, count(*), sum(size) FROM delivery WHERE state IN {WAITING_STATES} GROUP BY 1"
+_WAITING: Final = f"""SELECT target, {count_rows_of("d.message")}, sum(size) FROM delivery d
+WHERE state IN {WAITING_STATES} GROUP BY 1"""
 _KEPT_WAITING: Final = "SELECT target, rows, bytes FROM waiting WHERE rows OR bytes"
 
 RULES: Final = {

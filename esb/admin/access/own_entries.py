@@ -249,7 +249,7 @@ async def in_waiting(limit: Limit, request: Fields, response: Fields) -> Fields:
     groups = [
         item
         if limit.covers(limit.senders.get(item["target"], ()))
-        else _only(item, "target", "waiting", "waiting_rows", "next", "pace")
+        else _only(item, "target", "waiting", "next", "pace")
         for item in _of_targets(limit, response["groups"], "target")
     ]
     rounds = of_routes(limit, response["rounds"], "route")

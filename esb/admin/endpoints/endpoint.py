@@ -19,6 +19,8 @@ from esb.admin.plain_values import to_plain
 from esb.admin.request_parsing import WITHHELD, BadRequest, NotFound, check_unicode
 from esb.admin.request_types import NoParameters
 from esb.config.specs.access import Role
+from esb.engine.store.parts.registry import require_uids_alone
+from esb.message.ids import DERIVED_UID_PATTERN
 
 Handler = Callable[[ControlBus, Any], Awaitable[Mapping[str, object]]]
 """Takes the request type of its endpoint and returns a TypedDict."""
@@ -106,6 +108,8 @@ class Endpoint(Struct, frozen=True, kw_only=True):
         """Runs the handler on this store, within the routes that the request is limited to. Renamed routes and targets
         have their names from the configuration in both request and response.
         """
+        if uids := list(_find_derived_uids(request)):
+            await control.query(require_uids_alone, uids)
         names = control.names
         if self.has_written_names or not names:
             return await self._run_within_routes(control, request)
@@ -199,3 +203,14 @@ def _check_value(item: Parameter, value: Any) -> Any:
     if item.schema.get("format") == "byte" and (len(content) % 4 or not _BASE64.fullmatch(content)):
         raise BadRequest(f"{item.name} must be base64")
     return value
+
+
+def _find_derived_uids(value: object) -> Iterator[str]:
+    """Yields the uids that a request names, also as the beginning of a delivery ID, and that may be those of rows."""
+    if isinstance(value, str):
+        yield from DERIVED_UID_PATTERN.findall(value[:200].lower())
+    elif isinstance(value, Mapping):
+        yield from _find_derived_uids([*value, *value.values()])
+    elif isinstance(value, list | tuple):
+        for item in value:
+            yield from _find_derived_uids(item)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from esb.errors import counted
 from esb.message.csv.joined_rows import name_row
@@ -90,24 +90,6 @@ def format_rows(message: MessageDetails) -> str:
         f"{rows['read']} read, {rows['delivered']} delivered, {rows['waiting']} waiting, {rows['held']} held, "
         f"{rows['dropped']} dropped{pruned}{deleted}{'' if rows['read_to_end'] else '; not read to the end'}"
     )
-
-
-def in_rows(figures: Figures) -> Figures:
-    """Converts the figures of a status or traffic entry from messages to rows. They differ where a split has `size`."""
-    return cast("Figures", _add(figures, figures.get("joined", {})))
-
-
-def _add(figures: Mapping[str, Any], more: Mapping[str, Any]) -> dict[str, Any]:
-    sums = {
-        name: _add(figures.get(name, {}), n) if isinstance(n, Mapping) else figures.get(name, 0) + n
-        for name, n in more.items()
-    }
-    return {**figures, **sums}
-
-
-def format_waiting(target: Mapping[str, Any]) -> int | str:
-    """The backlog of a target for a table: `2345 rows` where deliveries have many rows, else their number."""
-    return counted(rows, "row") if (rows := target.get("waiting_rows")) else int(target["waiting"])
 
 
 def with_place(reason: str, place: str) -> str:

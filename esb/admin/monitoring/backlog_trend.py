@@ -36,8 +36,6 @@ class BacklogTrend:
         self._clock = clock
         self._samples: deque[tuple[float, Mapping[str, int]]] = deque(maxlen=MAX_SAMPLES)
         self._peaks: dict[int, dict[str, int]] = {}
-        self.joined_rows: dict[tuple[str, str], dict[int, int]] = {}
-        """The further rows of each delivery that the last status has counted, by target and state."""
 
     async def sample(self) -> None:
         """Remembers the present backlog."""

@@ -52,9 +52,6 @@ class RatesJson(TypedDict):
 class JoinedRates(RatesJson):
     """Recent traffic, with the figures that convert it from messages to rows."""
 
-    # Where a split has `size`, `joined` has what each figure lacks to count rows.
-    joined: NotRequired[RatesJson]
-
 
 def _show_link(names: Names, link: str) -> str:
     route, _, target = link.partition(" ")
@@ -134,16 +131,12 @@ async def read_traffic(control: ControlBus, request: NoParameters) -> Traffic:
         targets[name]["today"] = count
     for name, item in (await control.query(route_figures.read_oldest_open)).items():
         routes[name]["oldest" if item.is_exact else "oldest_hour"] = format_time(item.at)
-    joined = _no_figures(), _no_figures(), _no_figures()
-    for name, count in await control.query(route_figures.count_joined, first_hour):
-        joined[0][name]["today"] = count
     if bus is not None:
         _add_rates(bus.parts[TrafficMeter], bus.config, routes, targets, links)
-        _add_rates(bus.parts[TrafficMeter].joined, bus.config, *joined)
     return {
-        "routes": _list_rates(routes, joined[0]),
-        "targets": _list_rates(targets, joined[1]),
-        "links": _list_rates(links, joined[2]),
+        "routes": _list_rates(routes),
+        "targets": _list_rates(targets),
+        "links": _list_rates(links),
         "minutes": {} if bus is None else bus.parts[TrafficMeter].series(""),
         "failing": [] if bus is None else _list_failing(bus),
     }
@@ -153,17 +146,11 @@ def _no_figures() -> Figures:
     return defaultdict(lambda: {"last_minute": 0, "attempts": 0, "failures": 0})
 
 
-def _list_rates(figures: Figures, joined: Figures) -> list[NamedRates]:
-    named = [cast(NamedRates, {"name": name, **item}) for name, item in figures.items()]
-    for rates in named:
-        more = joined[rates["name"]]
-        if any(more.values()):
-            rates["joined"] = more
-    return named
+def _list_rates(figures: Figures) -> list[NamedRates]:
+    return [cast(NamedRates, {"name": name, **item}) for name, item in figures.items()]
 
 
-def _add_rates(meter: TrafficMeter | None, config: Config, routes: Figures, targets: Figures, links: Figures) -> None:
-    assert meter is not None
+def _add_rates(meter: TrafficMeter, config: Config, routes: Figures, targets: Figures, links: Figures) -> None:
     for kind, found, names in (("route", routes, config.routes), ("target", targets, config.targets)):
         for name in names:
             found[name]["minutes"] = meter.series(f"{kind}.{name}")

@@ -6,8 +6,6 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, Literal
 
-from esb.message.csv.joined_rows import JOINED_DELIVERIES, JOINED_MESSAGES
-
 if TYPE_CHECKING:
     from esb.clock import Clock
     from esb.engine.metrics import Counters
@@ -25,12 +23,10 @@ class TrafficMeter:
     """Counts recent messages and attempts in memory, and forwards every event to the metric counters.
 
     `failing_since` has the first failure of each target after its last success, and `failed_attempts` its failures
-    since the start. `joined` gets the further rows of parts of many rows. `succeeded` has the targets that took a
-    delivery.
+    since the start. `succeeded` has the targets that took a delivery.
     """
 
-    def __init__(self, counters: Counters, clock: Clock, joined: TrafficMeter | None = None) -> None:
-        self.joined = joined
+    def __init__(self, counters: Counters, clock: Clock) -> None:
         self._counters = counters
         self._now = clock.now
         self._seconds: dict[int, Counter[Event]] = {}
@@ -72,12 +68,8 @@ class TrafficMeter:
         """Adds to the traffic figures the messages that the bus has created itself in one store transaction: split
         parts, and messages from other routes.
         """
-        for (book, name, _, entry), count in entries.items():
-            if book == JOINED_DELIVERIES and self.joined is not None:
-                self.joined.add(("delivered", entry, name), count)
-            elif (book, entry) == (JOINED_MESSAGES, "accepted") and self.joined is not None:
-                self.joined.add(("accepted", name, ""), count)
-            elif entry.startswith("made ") and count > 0:
+        for (_, name, _, entry), count in entries.items():
+            if entry.startswith("made ") and count > 0:
                 self.add(("accepted", name, ""), count)
 
     def add(self, event: Event, count: int) -> None:

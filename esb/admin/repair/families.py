@@ -10,7 +10,6 @@ import sqlite3
 from collections.abc import Iterator, Sequence
 from contextlib import closing, suppress
 from functools import cache, partial
-from itertools import accumulate
 from pathlib import Path
 from typing import Any, Final
 
@@ -27,24 +26,26 @@ from esb.engine.staged.resume import read_body
 from esb.engine.staged.row_parts import divide_part
 from esb.engine.store.config_changes import read_history
 from esb.engine.store.journeys import DELIVERY_CAUSE, MESSAGE_CAUSE
+from esb.engine.store.notice_table import require_named_alone
 from esb.engine.store.outbox.accounting import IS_PROBE, PRUNED_PREFIX, hour_of
 from esb.engine.store.outbox.engine_queries import definition
 from esb.engine.store.outbox.facts import is_request
 from esb.engine.store.outbox.other_stores import OtherStore, list_other_stores
 from esb.engine.store.outbox.rows import ENDED_IN_PLANNING, unpack_keys, unpack_values
 from esb.engine.store.outbox.transaction import read_deliveries
+from esb.engine.store.parts.registry import count_rows_of, require_alone
+from esb.engine.store.parts.stored_part import keys_of_rows
 from esb.engine.store.reader import open_reader
 from esb.engine.store.records import BusinessKeys, SentRecord, StoredDelivery
 from esb.engine.store.sqlite.body_file import BodyFile, body_file_of
 from esb.engine.store.sqlite.body_table import file_of, folder_of
 from esb.engine.store.sqlite.selects import Columns, select_value
 from esb.engine.store.sqlite.uid_index import find_row
-from esb.engine.store.staged.left_rows import keys_of_row
 from esb.engine.store.staged.open_messages import messages_with_answers, stored_messages
 from esb.engine.store.staged.stages import OpenMessage
 from esb.engine.store.staged.step_requests import read_sender_answer
 from esb.errors import BodyDamaged, StoreError
-from esb.groups import batched, group_by
+from esb.groups import batched
 from esb.message.built_request import BuiltRequest
 from esb.message.csv.joined_rows import UNSTORED_KEY, DeliveryRows, Layout, read_part_rows
 from esb.message.delivery_marks import RESPONSE_ROUTE_KEY, UNEDITED_KEY, VARIABLES_KEY
@@ -63,9 +64,8 @@ _END: Final = Columns(f"""m.state, {MESSAGE_CAUSE} AS cause, m.{ENDED_IN_PLANNIN
 m.reason, m.keys""")
 _SENT: Final = Columns(f"d.id, d.target, d.nr, d.state, {DELIVERY_CAUSE} AS cause, d.edited, d.ended_at")
 _MEMBERS: Final = f"SELECT id FROM message WHERE parent = ? AND part IS NULL AND made IN {MEMBER_ORIGINS} ORDER BY id"
-_SINGLE_ROWS: Final = f"""SELECT id FROM message WHERE parent = ? AND part {_LISTED.format("?")} AND +id > ?
-AND made = 'part' ORDER BY +id"""
 _PARTS: Final = "SELECT id FROM message WHERE parent = ? AND made = 'part'"
+_STORED_ROWS: Final = f"SELECT {count_rows_of('m.id')} FROM message m WHERE parent = ? AND made = 'part'"
 _MAY_BE_UNDELIVERED: Final = f"""WITH RECURSIVE later (id) AS ({_PARTS} UNION
 SELECT c.id FROM later JOIN message c ON c.parent = later.id)
 SELECT 1 FROM later JOIN message m USING (id) WHERE m.state <> 'done' OR m.made = 'event' LIMIT 1"""
@@ -184,8 +184,6 @@ class Family(Struct, frozen=True, kw_only=True):
     head: FamilyMember
     origins: Sequence[FamilyMember]
     """The messages of which the head was made, the first one first."""
-    single_rows: Sequence[FamilyMember]
-    """The rows of a part that have a message of their own."""
     pruned_routes: frozenset[str]
     """The routes that have lost messages of that time."""
     lost_rows: int
@@ -210,10 +208,13 @@ def select_heads(db: sqlite3.Connection, which: Selection, table: str | None, af
     """Returns the row IDs of the selected messages from which a comparison may start, the oldest first. Copies, events
     and calls are left out. `table` is the beginning of a configuration's hash.
     """
+    require_named_alone(db, which.fingerprint)
     named = filter(None, (find_row(db, name[:36]) for name in which.ids))
     heads = json.dumps(list(map(FamilyReader(db).find_head, named)))
     given = bind_selection(which) | {"named": heads, "table": table, "after": after, "limit": limit}
-    return [row for (row,) in db.execute(_HEADS.format(_IS_NAMED if which.ids else "1"), given).fetchall()]
+    rows = [row for (row,) in db.execute(_HEADS.format(_IS_NAMED if which.ids else "1"), given).fetchall()]
+    require_alone(db, rows, limit)
+    return rows
 
 
 def read_families(db: sqlite3.Connection, rows: Sequence[int], config: Config) -> tuple[list[Family], int]:
@@ -237,20 +238,10 @@ def read_version(db: sqlite3.Connection, row: int) -> object:
     """Returns a value that changes when the message in this row, or anything that it has caused, gets or loses a
     message, a delivery or a body.
     """
-    rows = [row, *_list_single_rows(db, row)]
+    rows = [row]
     for parent in rows:  # the list grows
         rows += [child for (child,) in db.execute(_MEMBERS, (parent,)).fetchall()]
     return db.execute(_VERSION, (json.dumps(rows),)).fetchall()
-
-
-def _list_single_rows(db: sqlite3.Connection, row: int) -> list[int]:
-    query = "SELECT parent, trace FROM message WHERE id = ? AND made = 'part'"
-    parent, trace = db.execute(query, (row,)).fetchone() or (None, None)
-    rows = read_part_rows(trace)
-    if rows is None:
-        return []
-    numbers = json.dumps(list(accumulate(rows.index_steps)))
-    return [single for (single,) in db.execute(_SINGLE_ROWS, (parent, numbers, row)).fetchall()]
 
 
 def read_split_rows(whole: FamilyMember) -> Iterator[OpenMessage]:
@@ -283,9 +274,9 @@ def are_all_rows_done(whole: FamilyMember) -> bool:
     A row that was published does not count, because a subscriber may still hold it.
     """
     with open_reader(whole.store, seconds=600.0) as reader:
-        parts = reader.query(lambda db: db.execute(_PARTS, (whole.message.row,)).fetchall())
+        stored = reader.query(select_value, _STORED_ROWS, (whole.message.row,))
         undelivered = reader.query(lambda db: db.execute(_MAY_BE_UNDELIVERED, (whole.message.row,)).fetchall())
-    return len(parts) == whole.message.parts_done and not undelivered
+    return stored == whole.message.parts_done and not undelivered
 
 
 def has_body(message: OpenMessage) -> bool:
@@ -350,7 +341,6 @@ class FamilyReader:
         return Family(
             head=head,
             origins=self._list_origins(head),
-            single_rows=list(filter(None, map(self._read_member, _list_single_rows(self._db, row)))),
             pruned_routes=self._read_pruned(hour_of(head.message.accepted_at)),
             lost_rows=sum(self._count_lost_rows(member.message) for member in head.with_children()),
             version=version,
@@ -363,7 +353,7 @@ class FamilyReader:
 
     def _find_owner(self, member: FamilyMember) -> int | None:
         is_member = member.message.made in MEMBER_ORIGINS and not is_successor(member.message)
-        owner = member.parent if is_member else part_of(member)
+        owner = member.parent if is_member else None
         return owner if owner and select_value(self._db, "SELECT 1 FROM message WHERE id = ?", (owner,)) else None
 
     def _list_origins(self, member: FamilyMember) -> list[FamilyMember]:
@@ -484,15 +474,11 @@ def divide_head(family: Family) -> list[FamilyMember]:
     if joined is None or not has_body(head.message):
         return [head]
     messages = divide_part(head.message, read_body(head.message))
-    singles = group_by(family.single_rows, lambda single: single.message.part)
     shares = [_divide_sent(sent, len(messages)) for sent in head.sent]
     rows = []
     for at, message in enumerate(messages):
-        own = singles.get(message.part, [])
-        sent = [share[at] for share in shares if at in share] + [one for single in own for one in single.sent]
-        cause = "erased" if any(single.cause == "erased" for single in own) else head.cause
-        sent.sort(key=lambda one: one.delivery.row)
-        rows.append(replace(head, message=message, sent=sent, keys=keys_of_row(head.keys, joined, at), cause=cause))
+        sent = [share[at] for share in shares if at in share]
+        rows.append(replace(head, message=message, sent=sent, keys=keys_of_rows(head.keys, joined, range(at, at + 1))))
     return rows
 
 

@@ -56,7 +56,6 @@ class Cause(Enum):
     ENDED = "its delivery was discarded or has expired"
     UNREADABLE = "its body cannot be read"
     MAYBE_SENT = "it is on its way with the old content: process it again when it has arrived"
-    PART_WAITS = "its part waits with the old address: process it again when it has arrived"
 
     # A missing delivery
     PRUNED_WAY = "it may have gone this way already: messages of that time are deleted there"
@@ -64,7 +63,6 @@ class Cause(Enum):
     MAYBE_REACHED = "its old way may have reached the same target"
     MAYBE_RENAMED = "{0} may have got it as {1}. If not, select it with --target {0}"
     OTHER_TARGETS = "it would also go to targets that have it, or that are not selected"
-    ROW_IN_PART = "a row of a split with `size` cannot enter another route: send it again"
 
     # A delivery at a wrong target
     WRONG_ADDRESS = "its address or another placeholder was wrong"

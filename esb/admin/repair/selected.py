@@ -9,24 +9,23 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from esb.admin.repair.comparison import DeliveryDifference, Rules, compare
-from esb.admin.repair.families import Family, FamilyMember, Sent, divide_head
+from esb.admin.repair.families import Family, FamilyMember, Sent
 from esb.admin.repair.inputs import LeftOut
 from esb.admin.repair.kinds import UNPAIRED, Cause
 from esb.admin.repair.pairing import Pairing
 from esb.engine.routing.purpose import planning_with
 from esb.engine.store.records import StoredDelivery
-from esb.message.csv.joined_rows import DeliveryRows
 
 
 def compare_delivery(family: Family, last: Sent, rules: Rules) -> list[DeliveryDifference]:
-    """Processes the message of one delivery again, and returns how the results differ from the stored ones, for the
-    message or each of its rows. Raises BodyDamaged and OSError.
+    """Processes the message of one delivery again, and returns how the results differ from the stored ones.
+    Raises BodyDamaged and OSError.
 
     Where earlier steps cannot run again, only the later ones do, with the stored input. That input does not serve
     where they have run, and have failed or given other rows.
     """
     sent = last.delivery
-    found = _compare_rows(family, sent, rules)
+    found = compare(family, rules)
     owner = find_owner(family, sent)
     is_derived = (family.origins or owner is not family.head) and owner.message.made != "tap"
     unplanned = [item for item in found if item.sides and not _has_stored(item.sides, sent)]
@@ -37,22 +36,11 @@ def compare_delivery(family: Family, last: Sent, rules: Rules) -> list[DeliveryD
     fails_earlier = any(item.cause is Cause.FAILS and item.member.message.row == sent.message for item in unplanned)
     if is_unpaired or fails_earlier:
         return found
-    return _compare_rows(replace(family, head=owner, origins=(), is_cut=True), sent, rules)
+    return compare(replace(family, head=owner, origins=(), is_cut=True), rules)
 
 
 def _has_stored(sides: Pairing, sent: StoredDelivery) -> bool:
     return any(stored.last.is_round_of(sent) for stored in sides.stored)
-
-
-def _compare_rows(family: Family, sent: StoredDelivery, rules: Rules) -> list[DeliveryDifference]:
-    heads = divide_head(family)
-    rows = DeliveryRows.of(sent.values)
-    if rows and len(heads) > 1:
-        if rows.layout is None:
-            heads = [head for head in heads if head.message.part == rows.index_steps[0]]
-        else:
-            heads = [head for at, head in enumerate(heads) if at not in rows.left]
-    return compare(family, rules, heads)
 
 
 def find_owner(family: Family, sent: StoredDelivery) -> FamilyMember:

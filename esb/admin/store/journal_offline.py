@@ -38,16 +38,19 @@ def log_offline(folder: Path, action: OperatorAction, object: str, now: float) -
     commit_offline(folder, lambda transaction: log_action(transaction, action, object), now)
 
 
-def commit_offline(folder: Path, record: Callable[[Transaction], None], now: float) -> None:
-    """Like `log_offline`, for a function that writes the record."""
+def commit_offline(folder: Path, record: Callable[[Transaction], None], now: float) -> Transaction:
+    """Like `log_offline`, for a function that writes the record. Returns the committed transaction."""
     with _connect(folder) as db:
         if migrations.needs_migration(db):
             raise StoreError(EARLIER_RELEASE)
         if isinstance(db, SealingConnection):
             db.cipher = db.indexer  # a new key of the configuration takes effect only after a start
         db.execute("BEGIN IMMEDIATE")
-        record(Transaction(db, RowNumbers(*migrations.last_row_numbers(db)), now))
+        transaction = Transaction(db, RowNumbers(*migrations.last_row_numbers(db)), now)
+        record(transaction)
+        transaction.entries.write(db)
         db.execute("COMMIT")
+    return transaction
 
 
 @contextmanager

@@ -12,6 +12,7 @@ from esb.engine.store.encryption.sealing import cipher_of, read_stored
 from esb.engine.store.encryption.statements import any_form
 from esb.engine.store.journeys import MESSAGE, MessageRow, message_row
 from esb.engine.store.outbox.file_names import fold_text
+from esb.engine.store.parts.registry import require_alone
 from esb.engine.store.sqlite.uid_index import ROWS_OF_UIDS, rows_beginning_with
 from esb.message.cipher import GROUP_END
 
@@ -19,7 +20,9 @@ from esb.message.cipher import GROUP_END
 def read_messages(db: sqlite3.Connection, uids: Sequence[str]) -> list[MessageRow]:
     """The stored messages with these ids."""
     rows = db.execute(f"{MESSAGE} WHERE m.id IN {ROWS_OF_UIDS}", (json.dumps(uids),))
-    return [message_row(row) for row in rows.fetchall()]
+    found = [message_row(row) for row in rows.fetchall()]
+    require_alone(db, [item.row for item in found])
+    return found
 
 
 def find_spellings(db: sqlite3.Connection, text: str) -> list[str]:

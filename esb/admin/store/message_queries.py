@@ -18,6 +18,7 @@ from esb.engine.store.outbox.accounting import EVIDENCE_BOOK, IS_PROBE, PROBED_D
 from esb.engine.store.outbox.engine_queries import next_due
 from esb.engine.store.outbox.handed_over import count_by_target
 from esb.engine.store.outbox.rows import HELD_STATES, IS_HELD
+from esb.engine.store.parts.registry import require_alone, require_page_alone
 from esb.engine.store.records import SentRecord
 from esb.engine.store.sqlite.selects import select_rows
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID, row_of
@@ -172,7 +173,9 @@ def messages(
     if state in HELD_STATES:
         terms += f" AND {IS_HELD}"
     rows = db.execute(f"{MESSAGE} WHERE {terms} ORDER BY m.id DESC LIMIT :limit", {**given, "limit": limit})
-    return [message_row(row) for row in rows.fetchall()]
+    page = [message_row(row) for row in rows.fetchall()]
+    require_page_alone(db, [item.row for item in page], limit)
+    return page
 
 
 def key_spellings(key: str) -> list[str]:
@@ -188,7 +191,9 @@ AND m.made = 'part' AND m.state %s 'done'
 ORDER BY m.part LIMIT ?"""
     found = db.execute(query % "<>", (uid, limit)).fetchall()
     found += db.execute(query % "=", (uid, limit - len(found))).fetchall()
-    return [message_row(row) for row in found]
+    listed = [message_row(row) for row in found]
+    require_alone(db, [item.row for item in listed], limit)
+    return listed
 
 
 def find_delivery(db: sqlite3.Connection, name: str) -> int | None:
@@ -239,13 +244,6 @@ def routes(db: sqlite3.Connection) -> list[RouteFigures]:
         entries = counts.setdefault(name, {})
         entries[entry] = entries.get(entry, 0) + n
     return [_route_figures(name, found) for name, found in sorted(counts.items())]
-
-
-def joined_rows(db: sqlite3.Connection, book: str) -> dict[str, dict[str, int]]:
-    """Reads how many more rows than messages or deliveries each route or target has had, where a split with `size` puts
-    several rows into one message. `book` names the counters of the accounting to read.
-    """
-    return nest_counts(db.execute("SELECT name, entry, n FROM account_total WHERE book = ?", (book,)))
 
 
 def nest_counts(rows: Iterable[tuple[Outer, Inner, int]]) -> dict[Outer, dict[Inner, int]]:

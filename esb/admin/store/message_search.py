@@ -21,6 +21,7 @@ from esb.engine.store.encryption.statements import any_form, folded_if_sealed, o
 from esb.engine.store.journeys import DELIVERY_CAUSE, LAST_CODE, MESSAGE, MessageRow, list_routes, message_row
 from esb.engine.store.outbox.file_names import fold_text
 from esb.engine.store.outbox.rows import HELD_STATES, IS_HELD, unpack_texts, unpack_values
+from esb.engine.store.parts.registry import require_ending_alone, require_page_alone, require_uids_alone
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.open_checks import primary_code
 from esb.engine.store.sqlite.selects import select_rows
@@ -32,6 +33,8 @@ NEWEST_ROWS = 2000
 """Rows that are tested first."""
 MAX_LISTED_ROWS = 5000
 """Rows up to which a criterion becomes a list."""
+MIN_ENDING_CHARS = 6
+"""A shorter piece of an id is the ending of too many rows to look for it within parts."""
 _STEPS_PER_CHECK = 1_000_000
 """SQLite's steps between two checks of the time. Each check waits for the interpreter lock of a busy bus."""
 _SEALED_STEPS_PER_CHECK = 1000
@@ -166,6 +169,9 @@ _ANY_HELD: Final = [
 
 def find_messages(db: sqlite3.Connection, search: Search, limit: int, seconds: float) -> FoundMessages:
     """The newest messages that meet the criteria, as far as they are found within the time."""
+    require_uids_alone(db, search.once_keys)
+    if len(search.uid_part) >= MIN_ENDING_CHARS:
+        require_ending_alone(db, search.uid_part)
     deadline = time.monotonic() + seconds
     timed_out = False
     numbers: list[int] = []
@@ -179,6 +185,7 @@ def find_messages(db: sqlite3.Connection, search: Search, limit: int, seconds: f
         timed_out = True
     finally:
         db.set_progress_handler(None, 0)
+    require_page_alone(db, numbers, limit)
     listed = json.dumps(numbers)
     query = f"{MESSAGE} WHERE m.id IN (SELECT value FROM json_each(?)) {_ORDER}"
     targets: dict[int, dict[str, str]] = {}

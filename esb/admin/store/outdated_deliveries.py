@@ -19,6 +19,7 @@ from esb.engine.store.outbox.facts import IS_NOT_IN_TURN, IS_TO_RECIPIENT, is_sl
 from esb.engine.store.outbox.newer_values import NewerValues, Planned
 from esb.engine.store.outbox.reentry import UNSENT, ReplacementContent
 from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.parts.registry import require_deliveries_alone
 from esb.engine.store.staged import inherited, topic_events
 from esb.groups import group_pairs
 from esb.message.topic_names import topic_matches
@@ -98,6 +99,7 @@ def read_candidates(
         Candidate(delivery_id(uid, target, nr, round_), row, uid, round_, *rest)
         for row, uid, nr, round_, *rest in db.execute(_CANDIDATES, given)
     ]
+    require_deliveries_alone(db, [item.row for item in found], limit)
     if len(found) == limit:
         return found, found[-1].row
     return found, rows[-1] if len(rows) == SCANNED_ROWS else None

@@ -15,11 +15,12 @@ from esb.admin.store.message_queries import find_delivery
 from esb.engine.store.journeys import delivery_id
 from esb.engine.store.outbox.facts import IS_NOT_IN_TURN, IS_REQUEST, IS_TO_RECIPIENT
 from esb.engine.store.outbox.reentry import IS_HELD
-from esb.engine.store.outbox.rows import HAS_RECIPIENTS, read_params, unpack_values
+from esb.engine.store.outbox.rows import HAS_RECIPIENTS, unpack_values
+from esb.engine.store.parts.registry import rows_of
 from esb.engine.store.sqlite.selects import Columns
 from esb.engine.store.sqlite.uid_index import find_row
 from esb.groups import group_by
-from esb.message.csv.joined_rows import UNSTORED_KEY, DeliveryRows
+from esb.message.csv.joined_rows import UNSTORED_KEY
 
 OutcomeState = Literal["held", "retried", "sending", "waiting", "arrived", "dropped"]
 """sending: a step or the first attempt is still to come. retried: an attempt has failed, and another will follow.
@@ -43,17 +44,12 @@ _MESSAGE: Final = Columns(f"""released, m.id, uid, made, state, stage, reason, t
 {HAS_RECIPIENTS} AS has_recipients,
 iif(state = 'gathered', (SELECT gathered_into FROM message_facts f WHERE f.id = m.id), '') AS gathered_into""")
 _MESSAGES: Final = f"{_WATCHED} SELECT {_MESSAGE} FROM family JOIN message m ON m.id = member"
-_DELIVERY: Final = Columns("""released, d.id, m.uid, d.target, d.nr, d.round, d.state, d.error, d.attempts,
+_DELIVERY: Final = Columns(f"""{rows_of("m.id")} AS rows, released, d.id, m.uid, d.target, d.nr,
+d.round, d.state, d.error, d.attempts,
 iif(d.state = 'due' AND d.due IS NULL, (SELECT h.state FROM delivery h WHERE h.target = d.target
 AND h.order_key = d.order_key AND h.line IS NOT NULL ORDER BY h.seq LIMIT 1), '') AS first_in_line""")
 _DELIVERIES: Final = f"""{_WATCHED} SELECT {_DELIVERY}
 FROM sent JOIN delivery d ON d.id = member JOIN message m ON m.id = d.message WHERE d.state <> 'superseded'"""
-_ENDED_PARTS: Final = f"""{_WATCHED} SELECT released, d.message, d.target, d.round, d.params
-FROM sent JOIN delivery d ON d.id = member JOIN message m ON m.id = d.message
-WHERE d.state IN ('delivered', 'superseded') AND m.made = 'part' AND m.id <= :last_message"""
-"""The rows that leave a newer part are found with it, because they get its parent."""
-_NEW_PARTS: Final = """SELECT d.id, d.target, d.params FROM message m CROSS JOIN delivery d ON d.message = m.id
-WHERE m.id > ? AND m.made = 'part' AND d.round = 0"""
 _LAST_ROWS: Final = "SELECT (SELECT coalesce(max(id), 0) FROM message), (SELECT coalesce(max(id), 0) FROM delivery)"
 _HELD_DELIVERY: Final = ("dead", "parked")
 _UNSENT: Final = ("dropped", "expired")
@@ -101,36 +97,13 @@ def is_in_flight(db: sqlite3.Connection, watched: Watched, now: float, halted: S
     """Whether released items still await their first outcome: a step is still to run, or a first attempt is due at a
     target that is not `halted`.
     """
-    watched = _add_deliveries(watched, _find_left_rows(db, watched))
     given = {**watched.as_parameters(), "now": now, "halted": json.dumps(halted)}
     return db.execute(_IS_IN_FLIGHT, given).fetchone() is not None
 
 
 def read_waiting_targets(db: sqlite3.Connection, watched: Watched) -> list[str]:
     """Returns the targets for which deliveries or requests of the released items wait."""
-    watched = _add_deliveries(watched, _find_left_rows(db, watched))
     return [target for (target,) in db.execute(_WAITING_TARGETS, watched.as_parameters())]
-
-
-def _find_left_rows(db: sqlite3.Connection, watched: Watched) -> dict[int, int]:
-    """Returns the deliveries of the rows that have failed in a watched delivery of many rows, each with its item."""
-    items = {}
-    for released, message, target, number, params in db.execute(_ENDED_PARTS, watched.as_parameters()):
-        rows = DeliveryRows.of(read_params(params).values)
-        if rows is not None and rows.left:
-            items[message, target, number] = released
-    if not items:
-        return {}
-    found = {}
-    for row, target, params in db.execute(_NEW_PARTS, (watched.last_message,)):
-        alone = DeliveryRows.of(read_params(params).values)
-        if alone is not None and (alone.part_row, target, alone.round) in items:
-            found[row] = items[alone.part_row, target, alone.round]
-    return {row: item for row, item in found.items() if row not in watched.deliveries}
-
-
-def _add_deliveries(watched: Watched, rows: Iterable[int]) -> Watched:
-    return replace(watched, deliveries=[*watched.deliveries, *rows])
 
 
 def state_of(outcomes: Iterable[Outcome]) -> OutcomeState:
@@ -145,9 +118,8 @@ def read_outcomes(db: sqlite3.Connection, watched: Watched) -> dict[int, list[Ou
     messages = list(map(_MESSAGE.read, db.execute(_MESSAGES, watched.as_parameters())))
     for message in messages:
         found[message.released] += _list_own_outcomes(message)
-    left = _find_left_rows(db, watched)
-    for delivery in map(_DELIVERY.read, db.execute(_DELIVERIES, _add_deliveries(watched, left).as_parameters())):
-        found[left.get(-delivery.released, delivery.released)].append(_delivery_outcome(delivery))
+    for delivery in map(_DELIVERY.read, db.execute(_DELIVERIES, watched.as_parameters())):
+        found[delivery.released] += [_delivery_outcome(delivery)] * delivery.rows
     gathered = group_by((item for item in messages if item.gathered_into), lambda item: item.gathered_into)
     for uid, members in gathered.items():
         outcomes = _read_group(db, watched, uid)

@@ -23,7 +23,6 @@ from esb.engine.store.outbox.repairs import REPAIRS_BOOK
 from esb.engine.store.outbox.unsaved_counts import UNSAVED_BOOK
 from esb.engine.store.reader import as_of_one_moment
 from esb.engine.store.sqlite.selects import select_rows
-from esb.message.csv.joined_rows import ROWS_BOOK
 
 _IS_ARRIVAL = "(entry = 'accepted' OR entry IN ('made route', 'made call', 'made tap', 'made event'))"
 """Parts, aggregates and replays are made of messages that were counted already."""
@@ -108,14 +107,6 @@ class AcceptedCounter:
         for name, n in select_rows(db, "name, n", _ACCEPTED, {"hour": hour, "routes": json.dumps(list(changed))}):
             changed[name] += n
         self._hour, self._totals, self._counts = hour, totals, self._counts | changed
-
-
-def count_joined(db: sqlite3.Connection, hour: int) -> list[tuple[str, int]]:
-    """Counts how many more rows than messages each route has had in this hour and later. They differ where a split with
-    `size` puts several rows into one message.
-    """
-    query = f"SELECT name, sum(n) FROM account WHERE book = '{ROWS_BOOK}' AND hour >= ? GROUP BY name"
-    return db.execute(query, (hour,)).fetchall()
 
 
 def read_oldest_open(db: sqlite3.Connection, max_rows: int = MAX_SEARCHED_ROWS) -> dict[str, OldestOpen]:

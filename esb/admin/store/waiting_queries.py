@@ -4,7 +4,7 @@ the last responses of targets. Never writes."""
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
 from esb.admin.store import message_queries
 from esb.engine.store.journeys import (
@@ -19,28 +19,15 @@ from esb.engine.store.journeys import (
     read_attempts,
 )
 from esb.engine.store.outbox import ordering, turns
-from esb.engine.store.outbox.rows import read_params
+from esb.engine.store.parts.registry import rows_of
 from esb.engine.store.sqlite.selects import select_value
-from esb.message.csv.joined_rows import count_joined
 
 _DUE = """SELECT id FROM delivery WHERE target = ?1 AND state = 'due' AND due IS NOT NULL UNION ALL
 SELECT id FROM delivery WHERE target = ?1 AND line IS NOT NULL AND +state = 'due' AND due IS NULL"""
-_HELD = """SELECT id FROM delivery INDEXED BY delivery_held WHERE state IN ('dead', 'parked') AND target = ?1
-AND state = '{}'"""
 _PARKED_MESSAGES = """SELECT m.route, count(*) FROM (
     SELECT message, count(*) AS n FROM delivery INDEXED BY delivery_held
     WHERE state IN ('dead', 'parked') AND state = 'parked' GROUP BY message
 ) parked JOIN message m ON m.id = parked.message WHERE m.open = parked.n + (m.stage <> '') GROUP BY m.route"""
-_OF_STATE = {"waiting": _DUE, "parked": _HELD.format("parked"), "dead": _HELD.format("dead")}
-
-
-def count_joined_rows(db: sqlite3.Connection, target: str, state: str, known: Mapping[int, int]) -> dict[int, int]:
-    """The rows beyond the first of each waiting, parked or dead delivery of a target. `known` is a cache."""
-
-    def count(row: int) -> int:
-        return count_joined(read_params(select_value(db, "SELECT params FROM delivery WHERE id = ?", (row,))).values)
-
-    return {row: known[row] if row in known else count(row) for (row,) in db.execute(_OF_STATE[state], (target,))}
 
 
 def open_deliveries(
@@ -135,6 +122,7 @@ def count_parked_messages(db: sqlite3.Connection) -> dict[str, int]:
 
 def count_due(db: sqlite3.Connection, target: str, now: float) -> tuple[int, int]:
     """Counts the waiting deliveries of a target that are due at this time, and those that are not."""
-    query = f"SELECT count(*), count(*) FILTER (WHERE due <= ?2) FROM delivery WHERE id IN ({_DUE})"
+    query = f"""SELECT coalesce(sum(rows), 0), coalesce(sum(rows) FILTER (WHERE due <= ?2), 0)
+    FROM (SELECT due, {rows_of("d.message")} AS rows FROM delivery d WHERE id IN ({_DUE}))"""
     waiting, due = db.execute(query, (target, now)).fetchone()
     return due, waiting - due

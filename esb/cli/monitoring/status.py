@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from esb.admin.messages.message_words import format_waiting, in_rows
 from esb.admin.monitoring.backlog_forecast import PaceJson, forecast_end
 from esb.admin.monitoring.incidents import restore_reasons, with_all_problems
 from esb.cli.bus_config import describe_wrong_environment, find_bus
@@ -158,7 +157,7 @@ def _without_idle_parts(response: BusStatus) -> BusStatus:
 
 
 def _format_totals(response: BusStatus, problems: int) -> list[str]:
-    held = sum(_count_held(in_rows(item)) for item in response["targets"])
+    held = sum(_count_held(item) for item in response["targets"])
     return [
         _format_sums("route", response["routes"], "accepted", "open"),
         _format_sums("target", response["targets"], "delivered", "waiting") + f", {held} held",
@@ -168,9 +167,7 @@ def _format_totals(response: BusStatus, problems: int) -> list[str]:
 
 def _format_sums(noun: str, parts: Sequence[Mapping[str, Any]], *fields: str) -> str:
     paused = sum(bool(item["paused"]) for item in parts)
-    sums = (
-        f"{sum(item.get(f'{field}_rows', item[field]) for item in map(in_rows, parts))} {field}" for field in fields
-    )
+    sums = (f"{sum(item[field] for item in parts)} {field}" for field in fields)
     return f"{counted(len(parts), noun)}{f' ({paused} paused)' if paused else ''}: {', '.join(sums)}"
 
 
@@ -206,7 +203,7 @@ def _print_figures(response: BusStatus) -> None:
             _format_states(item["states"]),
             _pause_reason(item, restored),
         ]
-        for item in map(in_rows, response["routes"])
+        for item in response["routes"]
     ]
     print_table(
         routes, ["route", "accepted", "open", "states", "paused"], with_headers=bool(routes) or not os.isatty(1)
@@ -216,12 +213,12 @@ def _print_figures(response: BusStatus) -> None:
         [
             item["name"],
             item["delivered"],
-            format_waiting(item),
+            item["waiting"],
             *([_count_held(item)] if is_interactive() else [item["parked"], item["dead"]]),
             format_age(item["oldest"]) if item["oldest"] and is_interactive() else item["oldest"],
             _pause_reason(item, restored),
         ]
-        for item in map(in_rows, response["targets"])
+        for item in response["targets"]
     ]
     print_table(
         targets,

@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 
 import click
 
-from esb.admin.messages.message_words import format_waiting
 from esb.cli.cli_part import add_verbs
 from esb.cli.client import call_api
 from esb.cli.message_names import print_with_names, typed_file
@@ -48,7 +47,7 @@ def _print_waiting(response: WaitingList) -> None:
         return
     print_table(
         [
-            [format_waiting(item), item["target"], item["next"], item.get("since"), item.get("why"), item.get("do")]
+            [item["waiting"], item["target"], item["next"], item.get("since"), item.get("why"), item.get("do")]
             for item in response["groups"]
         ],
         ["waiting", "target", "next try", "since", "why", "what to do"],

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from esb.config.lint.order_gaps import OrderGap, find_gaps, waits_for_nodes, written_keys
 from esb.config.model import Config
 from esb.config.route_graph import DETACHED_EDGES, RouteGraph
-from esb.config.sections.part_keys import find_split, has_order, part_size
+from esb.config.sections.part_keys import find_split, has_order
 from esb.config.sections.stateful import runs_from_store
 from esb.config.specs.components import StepSpec
 from esb.config.specs.routes import AwaitedWork, RouteSpec
@@ -64,7 +64,7 @@ def _is_relayed(route: RouteSpec, key: str) -> bool:
 
 def _can_keep_order(config: Config, route: RouteSpec, gaps: Sequence[OrderGap]) -> bool:
     """Whether an `order_by` of the route would hold up to the targets, and change nothing but the order."""
-    if has_order(route) or route.is_unordered or part_size(route) > 1:
+    if has_order(route) or route.is_unordered:
         return False
     if waits_for_nodes(config, route, [gap.target.name for gap in gaps]):  # the nodes would stop asking each other
         return False

@@ -101,7 +101,7 @@ def _is_beside_order(target: TargetSpec, targets: Sequence[TargetSpec]) -> bool:
 
     That target only inserts rows, or another one of the route needs the sequence.
     """
-    return "rows" in target.traits or any(other.keeps_order for other in targets)
+    return ("rows" in target.traits and "broker" not in target.traits) or any(other.keeps_order for other in targets)
 
 
 def waits_for_nodes(config: Config, route: RouteSpec, targets: Iterable[str]) -> bool:

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from esb.config.model import Config
 from esb.config.repeated_rows import expects_repeats, find_doubling_targets, graph_without_once, list_file_routes
-from esb.config.sections.part_keys import find_split, part_size, steps_before_split
+from esb.config.sections.part_keys import find_split, steps_before_split
 from esb.config.sections.stateful import joins_parts
 from esb.config.toml.diagnostics import Diagnostics
 from esb.errors import format_answers
@@ -29,5 +29,5 @@ def check_resent_files(config: Config, diagnostics: Diagnostics) -> None:
         targets = find_doubling_targets(config, of_rows)
         if targets:
             message = f'route "{route.name}": if a file comes again, {targets[0].name} can get its rows twice'
-            answers = [_KEY_OF_FILE, _DAILY_LIST] if part_size(route) > 1 else [_KEY_OF_ROW, _DAILY_LIST, _KEY_OF_FILE]
+            answers = [_KEY_OF_ROW, _DAILY_LIST, _KEY_OF_FILE]
             diagnostics.block(split.place, "W954", message, format_answers("add one of these", answers))

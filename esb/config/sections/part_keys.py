@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from esb.config.specs.components import StepSpec
 from esb.config.specs.routes import RouteSpec
 from esb.errors import MessageError
+from esb.message.csv.joined_rows import MAX_PART_ROWS
 from esb.plugin.option_types import Template
 
 _PLACEHOLDER = re.compile(r"\{[^{}]*\}")
@@ -47,7 +48,7 @@ def part_order(route: RouteSpec) -> Template | None:
 def part_size(route: RouteSpec) -> int:
     """Returns the maximum number of rows that the route's split puts into one message; 1 without a split."""
     split = find_split(route)
-    return 1 if split is None else split.effect.rows
+    return 1 if split is None else min(split.effect.rows, MAX_PART_ROWS)
 
 
 def has_order(route: RouteSpec) -> bool:

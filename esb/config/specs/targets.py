@@ -125,6 +125,20 @@ class TargetSpec(ComponentSpec, frozen=True, kw_only=True):
         return "appends" in self.traits or ("confirms" in self.traits and self.has_default_concurrency)
 
     @property
+    def takes_parts(self) -> bool:
+        """Whether the target can get the rows of a split in parts of many, because no setting needs them one by one."""
+        needs_each = (self.batch, self.limit, self.ask_first, self.acknowledged_within)
+        if "rows" not in self.traits or any(setting is not None for setting in needs_each) or self.parks:
+            return False
+        if "confirms" in self.traits and not self.has_default_concurrency:  # it counts the unconfirmed messages
+            return False
+        if self.order_by is None:
+            return self.overwrites is None or self.when_stuck == "skip"
+        # The later rows of a part are written before a refused row could stop them.
+        may_pass_refused = self.component.heads is not None or self.when_stuck == "skip"
+        return self.order_by == "all" and may_pass_refused and "broker" not in self.traits
+
+    @property
     def question_wait(self) -> Duration:
         """The time between an unknown outcome and the question of `ask_first`."""
         stated = None if self.ask_first is None else self.ask_first.after

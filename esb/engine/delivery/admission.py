@@ -30,7 +30,14 @@ from esb.engine.store.records import Settlement, StoredDelivery
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES
 from esb.errors import StoreError, describe
 from esb.message.caller_rules import CALLER_HEADER
-from esb.message.delivery_marks import PARKED_RESPONSE_KEY, STALE_KEY, UNREADABLE_KEY, UNSTORED_KEY, why_unreadable
+from esb.message.delivery_marks import (
+    PARKED_RESPONSE_KEY,
+    ROWS_KEY,
+    STALE_KEY,
+    UNREADABLE_KEY,
+    UNSTORED_KEY,
+    why_unreadable,
+)
 from esb.plugin.targets import NotAttempted
 from esb.plugin.unsent_attempts import POOLED_ATTEMPT, PooledAttempt
 
@@ -69,8 +76,10 @@ class Admission:
         load: LaneLoad,
         flow: FlowControl,
         connection: TargetConnection,
+        takes_part: Callable[[StoredDelivery], bool],
     ) -> None:
         self._connection = connection
+        self._flow = flow
         self._hold_back = flow.hold_back
         self._servers = flow.servers
         self._settings = settings
@@ -81,6 +90,7 @@ class Admission:
         self._outage = outcomes.outage
         self._context = context
         self._load = load
+        self._takes_part = takes_part
         self._is_pooled = settings.spec.component.pooled
 
     def admit(self, batch: Batch, now: float) -> AdmittedBatch | None:
@@ -93,7 +103,8 @@ class Admission:
             is_unreadable = UNREADABLE_KEY in row.values or UNREADABLE_KEY in row.headers
             is_gone = (erased and row.row in erased) or row.is_withdrawn
             can_expire = row.expires is not None or STALE_KEY in row.values
-            if is_unreadable or is_gone or can_expire or row.crashes or row.maybe_received or row.is_released:
+            is_unusual = row.crashes or row.maybe_received or row.is_released or ROWS_KEY in row.values
+            if is_unreadable or is_gone or can_expire or is_unusual:
                 batch = self._without_ended(batch, now)
                 if not batch.rows:
                     return None
@@ -143,6 +154,8 @@ class Admission:
         ended, where an operator has to decide. A member of a batch is delivered if its target accepts the response for
         which it was parked.
         """
+        if delivery.joined is not None and self._return_part(delivery, now):
+            return True
         if delivery.is_withdrawn or delivery.row in self._context.store.erased_deliveries:
             outcome = Settlement(delivery=delivery, state="dropped", reason="erased", counts=False)
             if CALLER_HEADER in delivery.headers:
@@ -178,6 +191,19 @@ class Admission:
                 self._failures.failed(delivery, error, now)
                 return True
         return False
+
+    def _return_part(self, part: StoredDelivery, now: float) -> bool:
+        """Gives a part of many rows back to the store if its rows must be sent alone. Returns whether it has."""
+        if self._context.store.is_divided(part):
+            self._grouping.queue.release(part)
+            self._grouping.queue.refresh()
+            return True
+        is_probe = self._flow.pause is not None
+        is_unknown = part.maybe_sent or _has_history(part) or self._failures.policy.parks_unknown(part)
+        if self._takes_part(part) and not (is_probe or is_unknown or STALE_KEY in part.values):
+            return False
+        self._commits.take_apart(part, now)
+        return True
 
     def _without_held_back(self, batch: Batch) -> Batch:
         """Lets the deliveries for a server that is held back wait in the store. Returns a batch of the others.

@@ -41,6 +41,7 @@ from esb.engine.delivery.lane_context import DeliveryCounters, LaneContext
 from esb.engine.delivery.occupancy import Occupancy, Wait, wait_for_age
 from esb.engine.delivery.outage import OutageMonitor
 from esb.engine.delivery.outcome_commits import OutcomeCommits
+from esb.engine.delivery.row_counters import counters_for
 from esb.engine.delivery.sender import Unmounted
 from esb.engine.delivery.sent_record import SentRecorder
 from esb.engine.delivery.server_health import probe_time
@@ -492,7 +493,7 @@ class FailureWriter:
 
     def _counters(self, delivery: StoredDelivery) -> DeliveryCounters:
         """Returns the counters of the metrics for a delivery. Test messages are not counted."""
-        return _UNCOUNTED if is_marked(delivery.headers) else self._context.counters
+        return _UNCOUNTED if is_marked(delivery.headers) else counters_for(delivery, self._context.counters)
 
     def _log_failure(self, row: StoredDelivery, failure: Failure, error: BaseException, mask: Mask) -> None:
         """Logs a failed attempt. The fault of a plugin gets its traceback, and marks the target as degraded."""

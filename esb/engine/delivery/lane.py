@@ -36,7 +36,6 @@ from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES
 from esb.engine.tasks import release_frames
 from esb.errors import EsbError, MaybeSent, Unauthorized, Unavailable, cause_code, describe
-from esb.message.csv.joined_rows import DeliveryRows
 from esb.message.guesses import WORK
 from esb.plugin.renames import describe_with_rename
 from esb.plugin.targets import NotAttempted, Receipt
@@ -89,6 +88,7 @@ class Lane:
         context: LaneContext,
         *,
         wrapper: SendWrapper,
+        takes_part: Callable[[StoredDelivery], bool],
     ) -> None:
         spec = settings.spec
         self.name = spec.name
@@ -108,7 +108,7 @@ class Lane:
         self._suspended_retries = TokenBucket(SUSPENDED_RETRIES_PER_S, None, context.clock)
         self._crash_suspect_lock = asyncio.Lock()
         self.load = LaneLoad(grouping.queue)
-        self._admission = Admission(settings, grouping, outcomes, context, self.load, flow, connection)
+        self._admission = Admission(settings, grouping, outcomes, context, self.load, flow, connection, takes_part)
         self._draining = False
         """True after `close`: running attempts end, and no new one starts."""
         self._idle = asyncio.Event()
@@ -301,15 +301,11 @@ class Lane:
 
         A part with many rows is taken apart instead, so that only its doubtful rows are parked.
         """
-        part_rows = DeliveryRows.of(delivery.values)
         now = self._context.clock.now()
-        if part_rows is None or part_rows.layout is None:
+        if delivery.joined is None:
             self.outcomes.failures.failed(delivery, error, now)
-            return
-        delivery.left_rows = dict.fromkeys(part_rows.sent_positions(), delivery.maybe_sent)
-        self.outcomes.answered(
-            [delivery], [Receipt(note="nothing was sent. Each of its rows is now a delivery of its own")], now
-        )
+        else:
+            self.outcomes.commits.take_apart(delivery, now)
 
     async def _wait_until_open(self) -> None:
         """Blocks while the target is held back or paused. One worker is let through to probe a paused one.
@@ -449,7 +445,7 @@ class Lane:
     def _interrupt(self, batch: Batch, started: float) -> None:
         """Records an interrupted attempt. Deliveries with a result keep it; the target may have received the others."""
         if batch.rows[0].left_rows is not None:
-            batch.results[0] = Receipt(note="interrupted. Each row that was not written is now a delivery of its own")
+            batch.results[0] = Receipt()  # the rows that it has not written leave the part
         answered = sorted(batch.results)
         rows = [batch.rows[position] for position in answered]
         results = [batch.results[position] for position in answered]

@@ -23,7 +23,7 @@ from esb.engine.routing.reply_correlation import PendingReplies, reply_spec_for
 from esb.engine.store.records import Settlement, SettlementResult, ShadowAnswer, StoredDelivery
 from esb.engine.store.store import Store
 from esb.message.caller_rules import LoginOwner
-from esb.message.delivery_marks import RESPONSE_ROUTE_KEY
+from esb.message.delivery_marks import RESPONSE_ROUTE_KEY, ROWS_KEY
 from esb.message.masking import Mask
 from esb.plugin.remote_steps import ROUTE_PREFIX
 from esb.plugin.targets import Receipt
@@ -122,11 +122,23 @@ class LocalOutcomes:
     def __init__(self, store: Store) -> None:
         self.settle = store.settle
         self.settle_all = store.settle_all
-        self.end = store.inflight.leave_all
-        self._enter = store.inflight.enter_deliveries
+        self._journal = store.inflight
+        self._slots_of_parts: dict[int, Sequence[int]] = {}
+        """The slots of the other rows of each part, by the slot of the part. It may be divided before a crash."""
 
     def begin(self, rows: Sequence[StoredDelivery]) -> Sequence[int]:
-        return self._enter([row.row for row in rows])
+        others = {at: row.numbers[1:] for at, row in enumerate(rows) if ROWS_KEY in row.values}
+        if others:
+            self._journal.reserve(len(rows) + sum(map(len, others.values())))
+        slots = self._journal.enter_deliveries([row.row for row in rows])
+        for at, numbers in others.items():
+            self._slots_of_parts[slots[at]] = self._journal.enter_deliveries(numbers)
+        return slots
+
+    def end(self, slots: Iterable[int]) -> None:
+        if self._slots_of_parts:
+            slots = [one for slot in slots for one in (slot, *self._slots_of_parts.pop(slot, ()))]
+        self._journal.leave_all(slots)
 
 
 KeepAnswer = Callable[[StoredDelivery, str, Receipt | None, str], ShadowAnswer | None]

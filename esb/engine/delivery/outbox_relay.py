@@ -19,11 +19,12 @@ from esb.engine.store.outbox.handed_over import KEY_PENDING
 from esb.engine.store.records import NewMessage, Stored, StoredDelivery, has_unplanned
 from esb.engine.store.store import Store
 from esb.errors import StoreError
+from esb.message.delivery_marks import ROWS_KEY
 
 log = logging.getLogger("esb.delivery")
 
 MAX_ROWS = 2000
-"""Rows of one target in memory, including those that are under way or not committed yet."""
+"""Rows of one target in memory, including those that are under way or not committed yet. Each row of a part counts."""
 
 MAX_BYTES = 8_000_000
 """The size of their bodies. One row may always be in memory."""
@@ -131,6 +132,9 @@ class PrefetchWindow:
         self.take_ready = self._ready.take
         self._sizes: dict[int, int] = {}
         """The occupied slots: the bytes in memory for each row number."""
+        self._parts: dict[int, Sequence[int]] = {}
+        """The numbers of all rows of each part in memory. Each has a slot, so none is read from the store when its part
+        is divided meanwhile."""
         self._total_bytes = 0
         self._more_in_store = True
         """Whether the store may have due rows that are not in memory."""
@@ -190,6 +194,9 @@ class PrefetchWindow:
             if sizes and (len(sizes) >= max_rows or total_bytes + size > MAX_BYTES):
                 has_room = False
                 break
+            if ROWS_KEY in row.values and not self._add_rows_of_part(row):
+                has_room = False
+                break
             sizes[row.row] = size
             total_bytes += size
             added.append(row)
@@ -208,6 +215,22 @@ class PrefetchWindow:
         self._remove((number,))
         if self._more_in_store:
             self._changed.set()
+
+    def _add_rows_of_part(self, part: StoredDelivery) -> bool:
+        """Occupies a slot for each row of a part. Returns False if there is no room, or the part is outdated."""
+        numbers = part.numbers
+        is_too_large = bool(self._sizes) and len(self._sizes) + len(numbers) > self._max_rows
+        if is_too_large or self._store.is_divided(part):
+            return False
+        self._parts[part.row] = numbers
+        self._sizes.update(dict.fromkeys(numbers, 0))
+        return True
+
+    def replace_part(self, number: int) -> None:
+        """Forgets a part that was divided in the store, unless it is under way, and reads its pieces."""
+        if number in self._parts and self._ready.remove(number):
+            self._remove((number,))
+        self.refresh()
 
     def has_room_for(self, rows: Sequence[StoredDelivery]) -> bool:
         """Whether `enqueue` would add all of these rows, whose bodies are in memory."""
@@ -230,6 +253,8 @@ class PrefetchWindow:
         """
         size = _bytes_in_memory(delivery)
         if delivery.row in self._sizes or delivery.row in self._to_read_again or not self._has_room(size):
+            return False
+        if ROWS_KEY in delivery.values and not self._add_rows_of_part(delivery):
             return False
         self._sizes[delivery.row] = size
         self._total_bytes += size
@@ -273,6 +298,8 @@ class PrefetchWindow:
         that is under way.
         """
         sizes = self._sizes
+        if self._parts:
+            numbers = [row for number in numbers for row in self._parts.pop(number, (number,))]
         for number in numbers:
             self._total_bytes -= sizes.pop(number, 0)
         if self._is_reading_page:
@@ -342,6 +369,7 @@ class PrefetchWindow:
         """Removes all rows. The next lane of the target reads them from the store."""
         self._ready.rows.clear()
         self._sizes.clear()
+        self._parts.clear()
         self._skipped.clear()
         if self._held_back:
             self._held_back.clear()
@@ -471,6 +499,12 @@ class OutboxRelay:
         window = self.windows.get(target)
         if window is not None:
             window.reschedule()
+
+    def replace_part(self, target: str, row: int) -> None:
+        """Notifies the window that the part of many rows in this row was divided."""
+        window = self.windows.get(target)
+        if window is not None:
+            window.replace_part(row)
 
     def on_stored(self, message: NewMessage, stored: Stored) -> None:
         """Passes the deliveries of a committed message to their lanes.

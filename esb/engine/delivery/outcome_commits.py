@@ -86,6 +86,12 @@ class OutcomeCommits:
         self._last_write = self._context.outcomes.settle(settlement)
         self._last_write.add_done_callback(partial(self._on_committed, settlement, reply))
 
+    def take_apart(self, part: StoredDelivery, now: float) -> None:
+        """Lets the store divide a part of many rows that was not sent. Its rows come back alone."""
+        assert part.joined is not None
+        part.left_rows = dict.fromkeys(part.joined.sent_positions(), False)
+        self.settle(Settlement(delivery=part, state="due", due=now, counts=False))
+
     def collect(self, settlements: Sequence[Settlement]) -> None:
         """Collects successes for which no sender waits.
 

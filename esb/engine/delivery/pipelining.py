@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from itertools import takewhile
 from typing import Any, Protocol, runtime_checkable
 
@@ -57,6 +57,7 @@ class PipelinedDeliveries(SingleDeliveries):
         appends: bool,
         must_send_singly: Callable[[], bool],
         needs_wrapper: Callable[[str], bool],
+        failed_in_parts: Collection[str],
     ) -> None:
         super().__init__(queue, sender, concurrency)
         self._connection = connection
@@ -65,6 +66,8 @@ class PipelinedDeliveries(SingleDeliveries):
         """Returns whether deliveries must go one by one now."""
         self._needs_wrapper = needs_wrapper
         """Returns whether deliveries of a media type need the `SendWrapper`, and so always go one by one."""
+        self._failed_in_parts = failed_in_parts
+        """The ids of the deliveries whose failure within a part the sender still has to report."""
         self._appends = appends
         self._per_worker = 1
         """The most deliveries that a worker takes at once."""
@@ -128,4 +131,6 @@ class PipelinedDeliveries(SingleDeliveries):
         is_unknown = delivery.crashes or delivery.maybe_sent or delivery.maybe_received
         is_whole = delivery.content is not None and ROWS_KEY not in delivery.values
         is_suspect = delivery.attempts and delivery.row in self._suspects
+        if self._failed_in_parts and delivery.id in self._failed_in_parts:
+            return False
         return is_whole and not (is_unknown or is_suspect) and not self._needs_wrapper(delivery.media)

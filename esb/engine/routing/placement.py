@@ -254,7 +254,7 @@ def _streams_documents(route: CompiledRoute) -> bool:
     """Whether the route's only staged step is a streamed split into self-contained documents, so that another process
     can parse each part alone. Delimited rows are not self-contained, because they take their form from their file.
     """
-    if not route.streaming or len(route.stops) != 1 or route.row_targets:
+    if not route.streaming or len(route.stops) != 1:
         return False
     return "delimited" not in route.steps[route.stops[0] - 1].codec_traits
 

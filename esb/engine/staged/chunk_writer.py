@@ -4,16 +4,21 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
+from collections.abc import Callable, Container
+from contextlib import nullcontext
 from itertools import compress
 
 from msgspec.structs import replace
 
 from esb.config.sections.part_keys import keeps_all_parts
 from esb.engine.routing.planner import Planner
+from esb.engine.staged.row_parts import PlannedRows, join_rows, list_part_keys
 from esb.engine.staged.stage_context import (
     StageContext,
     work_id,
 )
+from esb.engine.store.parts.row_keys import find_known
+from esb.engine.store.staged.part_keys import part_key_scope
 from esb.engine.store.staged.stages import StageProgress
 from esb.message.delivery_marks import RELEASED_KEY
 from esb.message.message import PROBE_HEADER
@@ -23,7 +28,9 @@ class ChunkWriter:
     """Commits chunks of planning and passes their deliveries to the lanes. Where a split keeps only undelivered parts,
     it lets the lanes send first. A commit that has begun also ends when its caller is cancelled."""
 
-    def __init__(self, context: StageContext) -> None:
+    def __init__(self, context: StageContext, has_older_nodes: Callable[[], bool]) -> None:
+        self._has_older_nodes = has_older_nodes
+        self._key_turns: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._context = context
         self._commits: defaultdict[str, set[asyncio.Future[None]]] = defaultdict(set)
         self._sent_unsaved: dict[str, int] = {}
@@ -40,6 +47,31 @@ class ChunkWriter:
         commits.add(commit)
         commit.add_done_callback(commits.discard)
         await asyncio.shield(commit)
+
+    async def commit_joined(self, planner: Planner, progress: StageProgress) -> StageProgress:
+        """Commits a chunk of a split with its rows joined into parts, and returns it in that form. Raises StoreError.
+
+        Only rows with new idempotency keys are joined, so no other chunk of the route may take keys meanwhile.
+        """
+        async with self._key_turns[progress.message.route] if progress.has_part_keys else nullcontext():
+            joined = join_rows(planner.route, progress.made, await self._find_single_rows(planner, progress))
+            if isinstance(progress.made, PlannedRows):
+                self._context.store.body_rows.kept.add(progress.made.trees)
+            progress = replace(progress, made=joined)
+            await self.commit(progress)
+        return progress
+
+    async def _find_single_rows(self, planner: Planner, progress: StageProgress) -> Container[int]:
+        """Returns the positions of the rows of a chunk about which the store or another node decides one by one."""
+        staged = self._context.store.staged
+        is_guarded = progress.corrected and not planner.route.row_targets.keys().isdisjoint(staged.list_guarded())
+        if is_guarded or progress.shares_keys or self._has_older_nodes() or await staged.is_passed(progress.message):
+            return range(len(progress.made))
+        if not (progress.has_part_keys and progress.made):
+            return ()
+        keys = list_part_keys(progress.made)
+        scope = part_key_scope(progress.message.route, progress.message.caller)
+        return await self._context.store.write(lambda transaction: find_known(transaction.db, scope, keys))
 
     async def commit_parts(self, planner: Planner, progress: StageProgress) -> None:
         """Commits a chunk of a split. Raises StoreError."""

@@ -17,6 +17,7 @@ from esb.engine.routing.guesses.doubts import Doubt
 from esb.engine.routing.plan_context import as_maybe_right
 from esb.engine.routing.planner import Planner
 from esb.engine.staged.corrected_files import Correction
+from esb.engine.staged.row_parts import list_part_keys
 from esb.engine.store.outbox.rows import unpack_values
 from esb.engine.store.records import NewMessage, file_name
 from esb.engine.store.sqlite.selects import select_value
@@ -66,7 +67,9 @@ class CorrectedAges:
         """Returns the chunk with `corrected` filled in: the bad row that each of its parts corrects. It parks those
         parts if they could overwrite newer values unchecked.
         """
-        corrected = await self._store.staged.find_repeated(chunk)
+        corrected = await self._store.staged.find_repeated(
+            chunk, list_part_keys(chunk.made) if chunk.has_part_keys else ()
+        )
         if self._planner.route.list_targets:  # a list is new as a whole
             return replace(chunk, corrected=corrected)
         corrected |= self._correction.find_corrected(chunk.made)

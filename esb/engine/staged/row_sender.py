@@ -1,42 +1,49 @@
-"""Sends a part of many rows. Its target gets a delivery for each row, with an id of its own, and all in one call."""
+"""Sends a part of many rows. Its target gets the delivery that each row would have alone, and all in one call."""
 
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Awaitable, Iterator, Mapping
 from functools import cached_property
 from itertools import accumulate
 from typing import Any, Final
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.engine.delivery.connection import TargetConnection
-from esb.engine.delivery.delivery_builder import DeliveryBuilder
+from esb.engine.delivery.delivery_builder import DeliveryBuilder, older_row_id
 from esb.engine.delivery.sender import Result, Sender
 from esb.engine.store.body_rows import BodyRows
 from esb.engine.store.records import StoredDelivery
-from esb.errors import DeliveryError, MaybeSent, Rejected, Unavailable, counted
-from esb.message.bodies.joining_marks import with_joining
+from esb.errors import DeliveryError, MaybeSent, Rejected, Unavailable
 from esb.message.csv.flat_rows import FlatRows
-from esb.message.csv.joined_rows import DeliveryRows, name_row
-from esb.message.delivery_marks import CELLS_KEY, ROWS_KEY, planned_values
+from esb.message.csv.joined_rows import DeliveryRows
+from esb.message.delivery_marks import AMONG_GOOD_KEY, ROWS_KEY
+from esb.message.exchange import Exchange
+from esb.message.ids import NumberedUids
 from esb.message.message import Delivery
 from esb.plugin.targets import Receipt
 
-MAX_REFUSALS: Final = 10_000
+MAX_FAILURES: Final = 10_000
+"""Remembered failures of rows."""
+REFUSAL_LIFETIME_S: Final = 3600.0
+FAILURE_LIFETIME_S: Final = 5.0
+"""The time for which a failure other than a refusal says something about the target."""
 
 
 class RowDeliveries(Mapping[int, Delivery]):
     """The delivery of each row of a part, by its position. They are made on demand, since a table needs only the `part`
-    with its `trees`, or else with its `bodies`."""
+    with its `ids` and its `trees`, or else its `bodies`."""
 
-    def __init__(self, part: Delivery, rows: DeliveryRows, prefix: str, trees: FlatRows | None) -> None:
+    def __init__(self, stored: StoredDelivery, part: Delivery, rows: DeliveryRows, trees: FlatRows | None) -> None:
         assert rows.layout is not None
         self.part = part
+        self._stored = stored
         self._positions = rows.sent_positions()
         self._rows = rows
         self._layout = rows.layout
-        self._prefix = prefix
         self.trees = trees if len(trees or ()) == len(self._positions) else None
         if self.trees is None:
             _ = self.bodies  # raises BodyDamaged before the target is called
@@ -46,12 +53,31 @@ class RowDeliveries(Mapping[int, Delivery]):
         return list(map(self._layout.divide(self.part.content or b"").__getitem__, self._positions))
 
     @cached_property
+    def _uids(self) -> list[str]:
+        if not self._rows.stride:
+            return [self._stored.uid] * len(self._positions)
+        return NumberedUids.all_after(self._stored.uid, accumulate(self._rows.index_steps[1:], initial=0))
+
+    @cached_property
+    def ids(self) -> list[str]:
+        if not self._rows.stride:  # from a node that runs a release up to 1.0
+            indexes = list(accumulate(self._rows.index_steps))
+            return [older_row_id(self._stored, self._rows, indexes[at]) for at in self._positions]
+        ending = self.part.id.removeprefix(self._stored.uid)
+        return [uid + ending for uid in self._uids]
+
+    @cached_property
     def _deliveries(self) -> dict[int, Delivery]:
-        numbers = list(accumulate(self._rows.index_steps))
+        part = self.part
+        exchange = part.exchange
         return {
-            at: replace(self.part, id=f"{self._prefix}/{numbers[at]}", content=body, size=len(body))
-            for at, body in zip(self._positions, self.bodies, strict=True)
+            at: replace(part, id=name, message_id=uid, content=body, size=len(body), exchange=replace(exchange))
+            for at, name, uid, body in zip(self._positions, self.ids, self._uids, self.bodies, strict=True)
         }
+
+    def exchange_of(self, at: int) -> Exchange:
+        """The adapter's report on a row; that on the part, if the adapter has taken it as a whole."""
+        return self[at].exchange if "_deliveries" in vars(self) else self.part.exchange
 
     def __getitem__(self, at: int) -> Delivery:
         return self._deliveries[at]
@@ -62,16 +88,32 @@ class RowDeliveries(Mapping[int, Delivery]):
     def __len__(self) -> int:
         return len(self._positions)
 
+    def items(self) -> Any:
+        return self._deliveries.items()
+
     def clear(self) -> None:
         """Frees the rows."""
         vars(self).clear()
 
 
-class RowSender:
-    """Sends parts of many rows to a target with the trait "rows", and passes other deliveries to the wrapped sender.
+class RowFailure(Struct, frozen=True):
+    """The error of one row of a part, with the adapter's report and the time of `time.monotonic`."""
 
-    A row that fails leaves its part, and is then tried like any delivery. Its refusal is remembered for that attempt,
-    because a target may recognise a bad row only beside good ones.
+    error: Exception
+    exchange: Exchange
+    is_among_good: bool
+    at: float
+
+    @property
+    def is_recent(self) -> bool:
+        return isinstance(self.error, Rejected) or time.monotonic() - self.at < FAILURE_LIFETIME_S
+
+
+class RowSender:
+    """Sends parts of many rows, and passes other deliveries to the wrapped sender.
+
+    A row that fails leaves its part, and comes back as a delivery of its own. Its failure is then reported without a
+    new attempt, so that its history has the attempts that were made.
     """
 
     def __init__(
@@ -82,60 +124,49 @@ class RowSender:
         self._builder = builder
         self._bodies = bodies
         self._reading = asyncio.Lock()
-        self._refusals: dict[str, Rejected] = {}
+        self.failures: dict[str, RowFailure] = {}
+        """By the id of the delivery."""
 
     def send(self, row: StoredDelivery, task: asyncio.Task[Any]) -> Awaitable[Receipt | None]:
-        return self._send_rows(row, task) if ROWS_KEY in row.values else self._sender.send(row, task)
+        failure = self.failures.pop(row.id, None) if self.failures else None
+        if failure is not None and failure.is_recent and not (row.attempts or row.is_released):
+            return _report(row, failure)
+        rows = row.joined if ROWS_KEY in row.values else None
+        return self._sender.send(row, task) if rows is None else self._send_part(row, rows, task)
 
-    async def _send_rows(self, row: StoredDelivery, task: asyncio.Task[Any]) -> Receipt | None:
-        """Sends a part of many rows, or a single row of a split with `size`. A row that was just refused within its
-        part fails with that refusal, without a new attempt.
-        """
-        rows = DeliveryRows.of(row.values)
-        assert rows is not None
-        kept, trees = self._bodies.kept.take(row.body_file or row.content)
-        async with self._reading:  # the parts reach the target in their order, also if a later one is read faster
-            body = kept or (await self._bodies.read(row.body_id) if row.content is None else row.content)
-        delivery = self._builder.build(replace(row, values=planned_values(row.values), content=body))
-        delivery = replace(with_joining(delivery, row.values), has_cells=CELLS_KEY in row.values)
-        row.exchange = delivery.exchange
-        row.left_rows = None
-        prefix = replace(row, uid=rows.whole, round=row.round or rows.round).sent_id
-        if rows.layout is not None:
-            return await self._send_part(row, RowDeliveries(delivery, rows, prefix, trees), task)
-        name = f"{prefix}/{rows.index_steps[0]}"
-        refusal = self._refusals.pop(name, None)
-        if refusal is None or row.attempts or row.since or row.round:
-            try:
-                return await self._connection.deliver(replace(delivery, id=row.sent_id if row.round else name), task)
-            except Rejected as error:
-                refusal = error
-        raise refusal.with_message(f"{name_row(sum(rows.index_steps), rows.line)}: {refusal}")
-
-    async def _send_part(self, delivery: StoredDelivery, deliveries: RowDeliveries, task: asyncio.Task[Any]) -> Receipt:
-        """Sends all rows of a part in one call, and notes in `row.left_rows` those that failed.
+    async def _send_part(self, part: StoredDelivery, rows: DeliveryRows, task: asyncio.Task[Any]) -> Receipt:
+        """Sends all rows of a part in one call, and notes in `part.left_rows` those that failed.
 
         A part of which the target has taken nothing fails as a whole, unless each row was refused.
         """
-        errors = await self._try_all(delivery, deliveries, task)
-        others = [error for error in errors.values() if not isinstance(error, Rejected)]
+        deliveries = await self._build(part, rows)
+        results = await self._try_all(part, deliveries, task)
+        errors = {at: results[at] for at in deliveries if isinstance(results[at], Exception)}
+        others = {at: error for at, error in errors.items() if not isinstance(error, Rejected)}
         if others and len(errors) == len(deliveries):
+            gravest = max(others, key=lambda at: _may_have_arrived(others[at]))
+            part.exchange = deliveries.exchange_of(gravest)
             deliveries.clear()  # the error keeps this frame until the garbage collector runs
-            raise max(others, key=_may_have_arrived)
-        if len(self._refusals) > MAX_REFUSALS:
-            self._refusals.clear()
-        for at, error in errors.items():
-            if isinstance(error, Rejected):
-                self._refusals[deliveries[at].id] = error.with_message(str(error))
-        delivery.left_rows = {at: _may_have_arrived(error) for at, error in errors.items()}
-        taken = counted(len(deliveries) - len(errors), "row")
-        failed = f". {len(errors)} more failed, and each is now a delivery of its own" if errors else ""
-        return Receipt(note=f"{taken}{failed}")
+            raise others[gravest]
+        self._remember(deliveries, errors)
+        part.left_rows = {at: _may_have_arrived(error) for at, error in errors.items()}
+        return _note_receipts(part, deliveries, results)
+
+    async def _build(self, part: StoredDelivery, rows: DeliveryRows) -> RowDeliveries:
+        kept, trees = self._bodies.kept.take(part.body_file or part.content)
+        async with self._reading:  # the parts reach the target in their order, also if a later one is read faster
+            body = kept or (await self._bodies.read(part.body_id) if part.content is None else part.content)
+        values = {name: text for name, text in part.values.items() if name != ROWS_KEY}
+        delivery = self._builder.build(replace(part, values=values, content=body))
+        part.exchange = delivery.exchange
+        part.left_rows = None
+        part.row_notes = ()
+        return RowDeliveries(part, delivery, rows, trees)
 
     async def _try_all(
-        self, delivery: StoredDelivery, deliveries: Mapping[int, Delivery], task: asyncio.Task[Any]
-    ) -> dict[int, Exception]:
-        """Passes all rows to the target, and returns the errors by the position of their row.
+        self, part: StoredDelivery, deliveries: RowDeliveries, task: asyncio.Task[Any]
+    ) -> dict[int, Any]:
+        """Passes all rows to the target, and returns the results by the position of their row.
 
         If a stop comes when some rows are written, the others leave the part, because a repeat of the whole part could
         write rows twice.
@@ -148,14 +179,51 @@ class RowSender:
             await self._connection.call(target.deliver_pipelined(deliveries, results), task, deliveries.values())
         except asyncio.CancelledError:
             if taken := {at for at, result in results.items() if not isinstance(result, Exception)}:
-                delivery.left_rows = {
-                    at: not item.exchange.is_unsent for at, item in deliveries.items() if at not in taken
-                }
+                part.left_rows = {at: not deliveries.exchange_of(at).is_unsent for at in deliveries if at not in taken}
+                receipt = _note_receipts(part, deliveries, results)
+                part.row_notes = part.row_notes or [receipt.note] * len(deliveries)
             raise
         except Exception as error:
-            results = {at: results.get(at, error) for at in deliveries}
-        in_order = {at: results[at] for at in deliveries}
-        return {at: result for at, result in in_order.items() if isinstance(result, Exception)}
+            return {at: results.get(at, error) for at in deliveries}
+        return results
+
+    def _remember(self, deliveries: RowDeliveries, errors: Mapping[int, Exception]) -> None:
+        while errors and self.failures and self._is_first_forgettable():  # another node may have got the row
+            del self.failures[next(iter(self.failures))]
+        for at, error in errors.items():
+            if isinstance(error, DeliveryError):
+                self.failures[deliveries[at].id] = RowFailure(
+                    error=error.with_traceback(None),  # its frames would keep all rows
+                    exchange=deliveries[at].exchange,
+                    is_among_good=len(errors) < len(deliveries),
+                    at=time.monotonic(),
+                )
+
+    def _is_first_forgettable(self) -> bool:
+        oldest = next(iter(self.failures.values()))
+        return len(self.failures) > MAX_FAILURES or time.monotonic() - oldest.at > REFUSAL_LIFETIME_S
+
+
+def _note_receipts(part: StoredDelivery, deliveries: RowDeliveries, results: Mapping[int, Result]) -> Receipt:
+    """Gives a part the report on its first delivered row, and the notes of all rows if they differ. Returns the receipt
+    of the part.
+    """
+    notes = {at: result.note if result else "" for at, result in results.items() if not isinstance(result, Exception)}
+    if not notes:
+        return Receipt()
+    first = min(notes)
+    part.exchange = deliveries.exchange_of(first)
+    if len(set(notes.values())) > 1:
+        part.row_notes = [notes.get(at, "") for at in deliveries]
+    return Receipt(note=notes[first])
+
+
+async def _report(row: StoredDelivery, failure: RowFailure) -> Receipt:
+    """Raises the error that a row has had in its part."""
+    row.exchange = failure.exchange
+    if failure.is_among_good:
+        row.values = {**row.values, AMONG_GOOD_KEY: ""}
+    raise failure.error
 
 
 def _may_have_arrived(error: Exception) -> bool:

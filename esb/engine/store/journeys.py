@@ -11,6 +11,7 @@ from msgspec import Struct
 
 from esb.engine.store.outbox.handed_over import is_queue_name
 from esb.engine.store.outbox.rows import Row, marking_damage, unpack_keys, unpack_texts, unpack_values
+from esb.engine.store.parts.registry import count_rows_of, require_alone, require_deliveries_alone, require_uids_alone
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.selects import Columns
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID
@@ -162,13 +163,16 @@ def message_row(cells: Row) -> MessageRow:
 
 def read_journey(db: sqlite3.Connection, uid: str) -> Journey | None:
     """Returns the history of a message by its id or by the id of one of its deliveries, or None if it is not stored."""
+    require_uids_alone(db, [uid[:36]])
     row = db.execute(f"{MESSAGE} WHERE m.id = {ROW_OF_UID}", (uid[:36],)).fetchone()
     if row is None:
         return None
     message = message_row(row)
+    require_alone(db, [message.row])
     more = _OF_JOURNEY.read(marking_damage(db.execute(_MORE, (message.row,)), _OF_JOURNEY).fetchone())
     parts = db.execute(
-        "SELECT state, count(*) FROM message WHERE parent = ? AND made = 'part' GROUP BY 1", (message.row,)
+        f"SELECT state, {count_rows_of('m.id')} FROM message m WHERE parent = ? AND made = 'part' GROUP BY 1",
+        (message.row,),
     )
     handed = db.execute(f"{MESSAGE} WHERE m.parent = ? AND m.made <> 'part' ORDER BY m.id", (message.row,))
     return Journey(
@@ -223,6 +227,7 @@ def list_deliveries(
         where += " AND d.state IN ('dead', 'parked')"
     given = [*(value for _, value in terms), limit]
     rows = db.execute(f"{_DELIVERY} WHERE {where} ORDER BY d.id LIMIT ?", given).fetchall()
+    require_deliveries_alone(db, [_OF_DELIVERY.read(row).id for row in rows], limit)
     return [delivery_row(db, row, with_attempts=with_attempts) for row in rows]
 
 

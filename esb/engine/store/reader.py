@@ -6,7 +6,7 @@ import asyncio
 import sqlite3
 import time
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
-from contextlib import AsyncExitStack, asynccontextmanager, closing, contextmanager
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, closing, contextmanager
 from pathlib import Path
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
@@ -35,8 +35,18 @@ _STEPS_PER_CHECK = 20_000
 class StoreReader:
     """A read-only connection to a store, for a command or process other than its bus."""
 
-    def __init__(self, db: sqlite3.Connection) -> None:
+    def __init__(self, db: sqlite3.Connection, connect: Callable[[], sqlite3.Connection] | None = None) -> None:
         self._db = db
+        self._connect = connect
+
+    def reopen(self) -> None:
+        """Connects again after a change of the store. A closed store is read without locks, and so without changes."""
+        if self._connect is not None:
+            self._db.close()
+            self._db = self._connect()
+
+    def close(self) -> None:
+        self._db.close()
 
     def query(self, call: Callable[..., T], /, *arguments: Any, **options: Any) -> T:
         """Runs a query function on this connection."""
@@ -58,21 +68,27 @@ def open_reader(folder: Path, *, seconds: float = 30.0) -> Iterator[StoreReader]
     if not file.exists():
         raise StoreError(f"there is no store in {folder}")
     check_header(file)
+    deadline = time.monotonic() + seconds
+
+    def connect() -> sqlite3.Connection:
+        with ExitStack() as on_error:
+            try:
+                db = on_error.enter_context(closing(connect_read_only(file)))
+            except sqlite3.Error as error:
+                raise as_store_error(error, file) from error
+            _time_limit(db, deadline - time.monotonic())
+            migrations.check_version(db, file)
+            migrations.add_stand_ins(db)
+            on_error.pop_all()
+        return db
+
     try:
-        db = connect_read_only(file)
-    except sqlite3.Error as error:
-        raise as_store_error(error, file) from error
-    try:
-        _time_limit(db, seconds)
-        migrations.check_version(db, file)
-        migrations.add_stand_ins(db)
-        yield StoreReader(db)
-        if (cipher := cipher_of(db)).is_on:  # values of a key that came meanwhile were read unopened
-            check_keys(read_keys(db), cipher, file)
+        with closing(StoreReader(connect(), connect)) as reader:
+            yield reader
+            if (cipher := reader.query(cipher_of)).is_on:  # values of a key that came meanwhile were read unopened
+                check_keys(reader.query(read_keys), cipher, file)
     except sqlite3.Error as error:
         raise _as_query_error(error, file) from error
-    finally:
-        db.close()
 
 
 @contextmanager

@@ -18,6 +18,7 @@ from esb.engine.store.counter_guards import cast_doubt
 from esb.engine.store.encryption.statements import opened
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.parts.registry import count_rows_of
 from esb.engine.store.pause_table import read_pauses
 from esb.engine.store.records import QUESTION_NOTES, StoredPause
 from esb.engine.store.sqlite.machine_needs import file_system
@@ -70,7 +71,8 @@ def read_copy_mark(db: sqlite3.Connection) -> CopyMark | None:
     found = select_value(db, "SELECT reason FROM pause WHERE scope = ?", (_COPY,))
     if found is None:
         return None
-    deliveries = db.execute("SELECT count(*) FROM delivery WHERE state IN ('due', 'forwarded')").fetchone()[0]
+    waiting = f"SELECT {count_rows_of('d.message')} FROM delivery d WHERE state IN ('due', 'forwarded')"
+    deliveries = db.execute(waiting).fetchone()[0]
     messages = db.execute("SELECT count(*) FROM message WHERE stage <> ''").fetchone()[0]
     return CopyMark(found, deliveries, messages, _count_counters(db))
 

@@ -19,6 +19,7 @@ import msgspec
 from esb.engine.store import retention
 from esb.engine.store.outbox.accounting import ORIGIN_ENTRIES, PRUNED_PREFIX, hour_of
 from esb.engine.store.outbox.transaction import RunTransaction, Transaction
+from esb.engine.store.parts.registry import rows_of
 from esb.engine.store.reader import Readers
 from esb.engine.store.retention import FINISHED_WITH_BODY, FINISHED_WITHOUT_BODY, Pruned, WaitingParents
 from esb.engine.store.sqlite.selects import select_value
@@ -70,11 +71,13 @@ _MEASURE = f"""WITH page AS MATERIALIZED (
     FROM page CROSS JOIN message m ON m.id = page.id
 ) ORDER BY bytes <= :room, iif(bytes <= :room, -bytes, bytes) LIMIT 1"""
 """Adds up a page of messages, the newest first. Gives the first one that exceeds the room, or else the last one."""
-_SAMPLE = f"""SELECT coalesce(avg(bytes), 0), coalesce(avg(bare), 0) FROM (
-    SELECT {_SIZE} + (made = 'part') * coalesce((SELECT size FROM body WHERE id = m.body), 0) AS bytes, {_BARE} AS bare
+_SAMPLE = f"""SELECT coalesce(total(bytes) / sum(n), 0), coalesce(total(bare) / sum(n), 0) FROM (
+    SELECT {_SIZE} + (made = 'part') * coalesce((SELECT size FROM body WHERE id = m.body), 0) AS bytes, {_BARE} AS bare,
+        {rows_of("m.id")} AS n
     FROM message m WHERE route = ? AND {{}} AND NOT EXISTS (SELECT 1 FROM message WHERE parent = m.id AND made = 'part')
     ORDER BY closed_at DESC LIMIT 100)"""
-"""A file that was split would distort the mean. It is left out, and the body of each part counts twice."""
+"""The mean bytes of a message or row. A file that was split would distort it. It is left out, and the body of each part
+counts twice."""
 _FIRST_BODY = f"SELECT accepted_at FROM message m WHERE route = ? AND {FINISHED_WITH_BODY} ORDER BY closed_at LIMIT 1"
 STORED_SINCE = f"""SELECT total(n * ((entry IN {tuple(ORIGIN_ENTRIES.values())}) - (entry GLOB '{PRUNED_PREFIX}*')))
 FROM account WHERE book = 'messages' AND name = ? AND hour >= ?"""

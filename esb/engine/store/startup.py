@@ -19,9 +19,11 @@ from esb.engine.store.encryption.key_records import StoreKeys, read_keys
 from esb.engine.store.outbox import engine_queries, transitions
 from esb.engine.store.outbox.rows import RowNumbers
 from esb.engine.store.outbox.transaction import RunTransaction, Transaction
+from esb.engine.store.parts import dividing, older_parts
 from esb.engine.store.sqlite import open_checks
+from esb.engine.store.sqlite.body_files import BodyFiles
 from esb.engine.store.sqlite.inflight_journal import InflightJournal, decode_row, encode_key, is_deadly
-from esb.errors import StoreCorrupt
+from esb.errors import StoreCorrupt, describe
 
 log = logging.getLogger("esb.store")
 
@@ -91,6 +93,7 @@ def begin_run(
     resealing.begin(db)
     transaction = Transaction(db, numbers, clock.now())
     poisoned = _count_crashes(transaction, journal)
+    _divide_older_parts(transaction)
     _shift_due_times(transaction)
     if not clean and db.execute("SELECT boot FROM node").fetchone()[0] not in (None, _boot_id()):
         count_crashes(transaction, (), [("machine", "")])  # the journal of the work in progress is not synced
@@ -98,7 +101,10 @@ def begin_run(
     restored_copy.start_copy(transaction, folder)
     save_clock(transaction)
     db.execute("UPDATE node SET clean = 0, written_by = ?", (_VERSION,))
+    transaction.entries.write(db)
     db.execute("COMMIT")
+    if transaction.removed_files:
+        BodyFiles(folder / "bodies", durable=True).remove(transaction.removed_files)
     restored_copy.save_file_numbers(folder)
     node, generation = db.execute("SELECT id, generation FROM node").fetchone()
     restored = min(generation + 1, transaction.now)  # the generation of a copy is the second of its first start
@@ -115,6 +121,15 @@ def begin_run(
         waiting=engine_queries.waiting_by_target(db),
         keys=read_keys(db),
     )
+
+
+def _divide_older_parts(transaction: Transaction) -> None:
+    """Gives each waiting or held row in a part of a release up to 1.0 a message of its own."""
+    for message in older_parts.take_over(transaction):
+        try:
+            dividing.divide(transaction, message)
+        except dividing.UNDIVIDABLE as error:
+            log.warning("a part of many rows stays one message, because it cannot be read: %s", describe(error))
 
 
 def _count_crashes(transaction: Transaction, journal: InflightJournal) -> int:

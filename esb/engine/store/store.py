@@ -23,7 +23,15 @@ from esb.engine.store.outbox.rows import PendingWrite, RowNumbers, prepare_accep
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.pause_table import SavedPauses
 from esb.engine.store.reader import Readers
-from esb.engine.store.records import Acceptance, NewMessage, SenderStatus, Settlement, SettlementResult, Stored
+from esb.engine.store.records import (
+    Acceptance,
+    NewMessage,
+    SenderStatus,
+    Settlement,
+    SettlementResult,
+    Stored,
+    StoredDelivery,
+)
 from esb.engine.store.retention import DeleteExpired
 from esb.engine.store.sqlite import cursor_table
 from esb.engine.store.sqlite.body_files import BodyFiles
@@ -100,6 +108,8 @@ class Listeners(Struct, eq=False):
     """Gets each acceptance in order: before its sender gets the result, and also when that no longer waits."""
     on_delayed: Callable[[str], None] = lambda target: None
     """Gets the target of new deliveries that are not due yet."""
+    on_divided: Callable[[str, int], None] = lambda target, row: None
+    """The waiting delivery of a part of many rows was divided."""
     on_answer: Callable[[int], None] = lambda message: None
     """Gets the row of a message whose request a route has answered."""
     on_reply: Callable[[str, bytes], None] = lambda uid, answer: None
@@ -137,6 +147,8 @@ class Store:
         """Set by the bus when it stops: no new message is admitted then."""
         self.commit_count = 0
         """The transactions of this process that are on disk."""
+        self._divided: set[tuple[int, int]] = set()
+        """The row and the number of rows of each waiting delivery whose part was divided."""
         self.erased_deliveries: set[int] = set()
         """The rows of deliveries that must not be sent, although a lane may have read them."""
         self._parts = parts
@@ -176,6 +188,9 @@ class Store:
         for target, (rows, size) in transaction.entries.waiting.items():
             self.backlog.add(target, rows, size)
         self.listeners.on_counted(transaction.entries.sums)
+        for target, row, count in transaction.divided:
+            self._divided.add((row, count))
+            self.listeners.on_divided(target, row)
         for target in transaction.delayed_targets:
             self.listeners.on_delayed(target)
         for message in transaction.answered_messages:
@@ -199,6 +214,12 @@ class Store:
             self.kept.clear()
         for call in transaction.after_commit:
             call()
+
+    def is_divided(self, delivery: StoredDelivery) -> bool:
+        """Whether this is a part of many rows that was divided after it was read. Its pieces must be sent instead,
+        because some may have changed.
+        """
+        return (delivery.row, len(delivery.numbers)) in self._divided
 
     def _notify_stored(self, pending_write: PendingWrite) -> None:
         if pending_write.acceptance is not None and isinstance(pending_write.outcome, Stored):

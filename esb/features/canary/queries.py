@@ -11,6 +11,7 @@ from msgspec import Struct
 
 from esb.config.policies.canary_limits import DeliveryCounts
 from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.parts.registry import count_rows_of
 from esb.engine.store.sqlite import cursor_table
 from esb.engine.store.staged import inherited
 from esb.message.csv.joined_rows import read_part_rows
@@ -23,8 +24,10 @@ OR EXISTS (SELECT 1 FROM delivery d WHERE d.message = m.id AND d.state = 'dead')
 (m.state = 'unmatched' OR EXISTS (SELECT 1 FROM delivery d WHERE d.message = m.id AND d.state = 'parked'))
 FROM message m WHERE m.id > max(?, (SELECT coalesce(max(id), 0) FROM message) - ?)
 AND m.route IN (SELECT value FROM json_each(?))"""
-_SENT = f"""SELECT m.route, d.target, count(DISTINCT m.id) FROM message m JOIN delivery d ON d.message = m.id
-WHERE m.id > ? AND {inherited.CONFIG_HASH} = ? GROUP BY m.route, d.target ORDER BY m.route, d.target"""
+_SENT = f"""SELECT m.route, d.target, {count_rows_of("m.id")} FROM message m JOIN delivery d ON d.message = m.id
+WHERE m.id > ? AND {inherited.CONFIG_HASH} = ?
+AND d.id = (SELECT min(id) FROM delivery WHERE message = m.id AND target = d.target)
+GROUP BY m.route, d.target ORDER BY m.route, d.target"""
 _TRIAL = ("table", "trial")
 
 

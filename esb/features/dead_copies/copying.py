@@ -20,7 +20,6 @@ from esb.engine.store.sqlite.selects import Columns
 from esb.engine.store.staged import inherited
 from esb.engine.store.staged.responses import add_successor
 from esb.errors import StoreError, StoreFull
-from esb.message.csv.joined_rows import DeliveryRows, read_part_rows
 from esb.message.ids import new_uid
 from esb.message.message import HOPS_HEADER, PROBE_HEADER, hops_of
 
@@ -49,15 +48,14 @@ def copy_dead_letter(running: RunningConfig, files: BodyFiles, transaction: Tran
     )
     try:
         if target.copies_original:
-            copies = _copy_original(new, files, transaction.db, row, running.config.routes.get(row.route))
+            copy = _copy_original(new, files, transaction.db, row, running.config.routes.get(row.route))
         else:
-            copies = [_with_sent(new, files, transaction.db, row)]
+            copy = _with_sent(new, files, transaction.db, row)
     except StoreFull:
         raise
     except StoreError as error:
-        copies = [new.ended("quarantined", f"the dead letter {row.id} cannot be copied: {error}")]
-    for copy in copies:
-        add_successor(transaction, row, copy)
+        copy = new.ended("quarantined", f"the dead letter {row.id} cannot be copied: {error}")
+    add_successor(transaction, row, copy)
 
 
 def _with_sent(new: NewMessage, files: BodyFiles, db: sqlite3.Connection, delivery: StoredDelivery) -> NewMessage:
@@ -68,10 +66,8 @@ def _with_sent(new: NewMessage, files: BodyFiles, db: sqlite3.Connection, delive
 
 def _copy_original(
     new: NewMessage, files: BodyFiles, db: sqlite3.Connection, delivery: StoredDelivery, route: RouteSpec | None
-) -> list[NewMessage]:
-    """The copy with the body, the headers and the file name that the message had before its steps.
-
-    A part of many rows gives a copy for each, because their joined bytes need not be a document."""
+) -> NewMessage:
+    """The copy with the body, the headers and the file name that the message had before its steps."""
     original = _ORIGINAL.read(db.execute(_READ_ORIGINAL, (delivery.message,)).fetchone())
     name = unpack_values(original.source).get("name")
     new = replace(
@@ -82,13 +78,7 @@ def _copy_original(
     is_json_part = delivery.made == "part" and _is_stored_as_json(original.trace, route)
     media = "application/json" if is_json_part else original.media
     data, file = _locate(db, original.body)
-    joined = read_part_rows(original.trace)
-    sent = DeliveryRows.of(delivery.values)
-    if joined is None or sent is None:
-        return [replace(new, body=_copy_body(files, data, file, media))]
-    rows = joined.layout.divide(files.read(str(file)) if data is None else data)
-    bodies = [NewBody(data=rows[at], size=len(rows[at]), media=media) for at in sent.sent_positions()]
-    return [replace(new, uid=new_uid(new.accepted_at), body=body) for body in bodies]
+    return replace(new, body=_copy_body(files, data, file, media))
 
 
 def _is_stored_as_json(trace: bytes | None, route: RouteSpec | None) -> bool:

@@ -18,7 +18,7 @@ from esb.admin.api.merge_rules import Identity
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.message_view import MessageDetails, describe_message
 from esb.admin.request_parsing import BadRequest, NotFound, parse_action
-from esb.admin.serializers import BodyJson, format_time
+from esb.admin.serializers import format_time
 from esb.admin.store import message_keys
 from esb.admin.store.data_folder import RETIRED_FOLDER
 from esb.config.locations import bus_data_folder
@@ -45,7 +45,6 @@ from esb.features.erasure.store import erasure, traces
 from esb.features.erasure.store.batch_responses import without_response
 from esb.features.erasure.store.erasure import Effects, ErasureScope
 from esb.features.erasure.store.family import RelatedMessage, Sources
-from esb.features.erasure.store.own_rows import read_own_rows
 from esb.features.erasure.store.subject import Subject
 from esb.features.erasure.store.tokens import UNUSED_KEY_ADVICE, find_other_tokens, has_encrypted_fields
 
@@ -135,21 +134,10 @@ class Found(Findings):
     links: list[str]
 
 
-class ExportedRow(TypedDict):
-    """One row of the subject from a message that has other people's rows too."""
-
-    message: str
-    body: BodyJson | None
-
-
 class Exported(Findings):
-    """The export of a subject's own messages.
-
-    `rows` are the subject's rows in shared parts of a split with `size`.
-    """
+    """The export of a subject's own messages."""
 
     exported: list[MessageDetails]
-    rows: list[ExportedRow]
     inboxes: list[Place]
 
 
@@ -248,14 +236,8 @@ async def export_subject(control: ControlBus, request: ExportRequest) -> Exporte
             continue
         journey = replace(journey, deliveries=[_without_others(control.config, row) for row in journey.deliveries])
         exported.append(await describe_message(control, journey, redactor, None, with_body=True))
-    rows: list[ExportedRow] = []
-    for _, item in sorted(plan.family.shared.items()):
-        for body in await control.query(read_own_rows, item.row, subject.name, sources.spellings_of(subject)):
-            journey = await control.past_configs.read_journey(item.uid)
-            of_row = await redactor.with_stored(control.access, journey, body)
-            rows.append({"message": item.uid, "body": await of_row.redact_body(body, journey.media)})
     findings = await _describe(control, subject, plan, effects, late)
-    return {**findings, "exported": exported, "rows": rows, "inboxes": inboxes}
+    return {**findings, "exported": exported, "inboxes": inboxes}
 
 
 async def _list_inboxes(control: ControlBus) -> list[Place]:

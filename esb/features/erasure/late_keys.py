@@ -25,6 +25,7 @@ from esb.engine.staged.resume import message_at_start, read_body
 from esb.engine.staged.row_parts import divide_part, join_keys
 from esb.engine.store.outbox.rows import HELD_STATES, keyed_rows, pack, unpack_keys
 from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.parts.registry import require_alone
 from esb.engine.store.records import BusinessKeys
 from esb.engine.store.staged.open_messages import stored_messages
 from esb.engine.store.staged.stages import OpenMessage
@@ -81,6 +82,7 @@ def _find_lacking(
                 lacking.setdefault(route, {})[row] = bool(is_searched)
             else:
                 pruned[route] += 1
+    require_alone(db, [row for rows in lacking.values() for row in rows])
     return lacking, pruned
 
 

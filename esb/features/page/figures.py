@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Final, cast
 
 from msgspec import Struct
 
-from esb.admin.messages.message_words import in_rows
 from esb.admin.monitoring.incidents import SEVERITIES
 from esb.admin.monitoring.traffic_meter import HISTORY_MINUTES
 from esb.features.page.problems import PageProblem, list_notes, list_problems
@@ -126,21 +125,19 @@ def build_overview(
     def list_rows(
         kind: str, parts: Sequence[RouteStatus | TargetStatus], rates: Sequence[NamedRates]
     ) -> list[FigureRow]:
-        figures = {item["name"]: in_rows(item) for item in rates}
+        figures = {item["name"]: item for item in rates}
         rows = [
             FigureRow(name, states.get(key, well), item, figures.get(name, idle), counts.get(key, nothing), now)
-            for item in map(in_rows, parts)
+            for item in parts
             for name, key in [(item["name"], f"{kind}.{item['name']}")]
         ]
         return sorted(rows, key=lambda row: row.state.rank)
 
-    links = {item["name"]: in_rows(item) for item in traffic["links"]}
+    links = {item["name"]: item for item in traffic["links"]}
     minutes = Counter(traffic["minutes"])
-    for joined in (item["joined"] for item in traffic["routes"] if "joined" in item):
-        minutes.update(joined.get("minutes", {}))
     sums: RatesJson = {**idle, "minutes": minutes}
     for field in ("last_minute", "attempts", "failures"):
-        sums[field] = sum(in_rows(item)[field] for item in traffic["routes"])
+        sums[field] = sum(item[field] for item in traffic["routes"])
     routes = list_rows("route", status["routes"], traffic["routes"])
     rates = read_rates(sums, now)
     targets = list_rows("target", status["targets"], traffic["targets"])

@@ -167,14 +167,11 @@ def _find_main_ways(systems: SystemMap, links: Sequence[RouteLinks]) -> set[tupl
 def _count_deliveries(arrows: Sequence[Arrow], overview: Overview, uncounted: Collection[str]) -> _Count | None:
     """Today's deliveries to the targets of these arrows.
 
-    None if they do not tell: for an `uncounted` target, a lookup, a question, or deliveries that hold many rows."""
+    None if they do not tell: for an `uncounted` target, a lookup or a question."""
     targets = {target for arrow in arrows for target in arrow.targets}
-    routes = {route for arrow in arrows for route in arrow.routes}
     if not targets or targets.intersection(uncounted):
         return None
     if any(arrow.role in ("lookup", "question") for arrow in arrows):
-        return None
-    if any("joined" in row.traffic for row in overview.routes if row.name in routes):
         return None
     return _Count(sum(row.traffic.get("today", 0) for row in overview.targets if row.name in targets), is_exact=True)
 

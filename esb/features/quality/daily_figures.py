@@ -16,7 +16,6 @@ from esb.engine.store.outbox.rows import IS_HELD, unpack_values
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite.uid_index import row_of
 from esb.engine.store.staged import inherited
-from esb.message.csv.joined_rows import ROWS_BOOK
 from esb.message.source_names import receiving_source, source_name
 
 BOOK: Final = "quality"
@@ -28,7 +27,7 @@ MAX_QUARANTINED: Final = 50_000
 """The newest quarantined messages whose broken rules are counted."""
 
 _COUNTS = f"""SELECT name, hour / 24, entry, sum(CASE book WHEN '{PROBED_MESSAGES}' THEN -n ELSE n END) FROM account
-WHERE hour >= ? AND (book IN ('{BOOK}', '{ROWS_BOOK}')
+WHERE hour >= ? AND (book = '{BOOK}'
 OR (book IN ('messages', '{PROBED_MESSAGES}') AND entry = 'accepted')
 OR (book = 'messages' AND entry IN ('split', 'made part', 'made route', 'made call', 'made event', 'made tap')))
 GROUP BY 1, 2, 3"""

@@ -7,8 +7,9 @@ import asyncio
 import base64
 import os
 import shlex
+import sqlite3
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypedDict, cast
@@ -26,7 +27,8 @@ from esb.admin.repair.commands import command_of
 from esb.admin.repair.kinds import UNPAIRED, Cause
 from esb.admin.request_parsing import BadRequest, parse_selection
 from esb.admin.request_types import Selecting
-from esb.admin.store.replay import EncodedOutput
+from esb.admin.store.replay import EncodedOutput, Selected
+from esb.admin.store_access import query_on_rows
 from esb.cli.bus_config import load_reachable_config
 from esb.cli.changes.waiting_update import print_report, request_report
 from esb.cli.client import call_api, record_view
@@ -39,7 +41,8 @@ from esb.cli.terminal import print_line, print_lines
 from esb.clock import SystemClock
 from esb.config.model import Config
 from esb.dry_run.replan import open_watched_replanner
-from esb.engine.store.reader import open_reader
+from esb.engine.store.parts.registry import read_uids
+from esb.engine.store.reader import StoreReader, open_reader
 from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import ConfigError, StoreError
 from esb.features.replay.commands import close_interrupted, follow_replay, print_progress
@@ -297,7 +300,7 @@ def _try_deliveries(
                 planned = stack.enter_context(open_planned_config(plan, running, config, registry))
             planning = Planning(*planned, through == "sent", command_of({**request, "through": through}))
             with silence_logging():
-                trials, unstored, warnings = asyncio.run(_try_stores(planning, running.config, request))
+                trials, unstored, warnings = asyncio.run(_try_stores(file, planning, running.config, request))
             others = read_other_nodes(planning.config.data_folder)
     except (BadRequest, ConfigError) as error:
         raise CommandError(str(error), 2) from error
@@ -307,7 +310,7 @@ def _try_deliveries(
 
 
 async def _try_stores(
-    planning: Planning, running: Config, request: Mapping[str, Any]
+    file: Path | None, planning: Planning, running: Config, request: Mapping[str, Any]
 ) -> tuple[list[DeliveryTrial], int, list[str]]:
     config = planning.config
     trials = list[DeliveryTrial]()
@@ -319,7 +322,7 @@ async def _try_stores(
         for store in find_stores(config.data_folder).values():
             with open_reader(store, seconds=600.0) as reader:
                 unstored += reader.query(count_unstored, request)
-                items = reader.query(select_items, request, sys.maxsize if only_changed else MAX_DELIVERIES + 1)
+                items = await _select_rows(file, reader, request, sys.maxsize if only_changed else MAX_DELIVERIES + 1)
                 repeats = reader.query(RepeatFilter, running, request, items)
                 first = len(trials)
                 unsent: set[int] = set()
@@ -335,6 +338,24 @@ async def _try_stores(
                 sent = [item for item in items if item.row not in unsent]
                 warnings += reader.query(read_warnings, running, sent, trials[first:])
     return trials, unstored, warnings + remarks.list_warnings()
+
+
+async def _select_rows(
+    file: Path | None, reader: StoreReader, request: Mapping[str, Any], limit: int
+) -> list[Selected]:
+    """Selects the items of a replay. Only the bus can divide the parts of many rows among them, and it does so when it
+    is asked about a part.
+    """
+
+    async def run(call: Callable[[sqlite3.Connection], Any]) -> Any:
+        return reader.query(call)
+
+    async def divide(part: int) -> None:
+        uids = reader.query(read_uids, part)
+        await asyncio.to_thread(read_names, file, uids, always=True)
+        reader.reopen()
+
+    return await query_on_rows(run, divide)(select_items, request, limit)
 
 
 def _send(

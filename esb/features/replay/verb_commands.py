@@ -76,10 +76,8 @@ def _choose(config: BusConfig, name: str, route: str | None, target: str | None)
     journeys = with_local_times(trace)["journeys"]
     if any(item["id"] == name and target in (None, item["target"]) for one in journeys for item in one["deliveries"]):
         return name
-    rows = {message["id"]: count for message in journeys if (count := message["trace"].get("rows"))}
     found = {
         item: f"{f'to {to}' if to else 'dropped'}, route {message['route']}, accepted {message['accepted']}"
-        + (f", a part of {rows[message['id']]} rows" if message["id"] in rows else "")
         for message in journeys
         for item, to in list_repeatable(message).items()
         if route in (None, message["route"]) and target in (None, to)
@@ -90,12 +88,7 @@ def _choose(config: BusConfig, name: str, route: str | None, target: str | None)
     if len(found) > 1 and name not in found:
         lines = "".join(f"\n  {item}  {about}" for item, about in found.items())
         raise CommandError(f"nothing was sent: name one of these IDs, or add --target{lines}", 2)
-    chosen = name if name in found else next(iter(found))
-    count = rows.get(chosen[:36])
-    if count and name != chosen[:36]:
-        hint = f"To send them all: esb messages replay {chosen}"
-        raise CommandError(f"nothing was sent: it was found in a part of {count} rows. {hint}", 2)
-    return chosen
+    return name if name in found else next(iter(found))
 
 
 def _print_result(response: SentAgain) -> None:

@@ -22,7 +22,6 @@ from esb.features.alerts.records import MAX_RESOLVED, AlertIncident, read_incide
 from esb.features.caller_limits.counts import CallerCounts, Calls, read_calls
 from esb.features.report.buckets import BUCKET_NAMES, DEFAULT_PERIOD
 from esb.features.report.period_figures import Cause, PeriodFigures, period_start, read_counts, read_period
-from esb.message.csv.joined_rows import JOINED_ENTRY
 
 
 class ReportRequest(TypedDict, total=False):
@@ -246,7 +245,7 @@ def _route_json(name: str, entries: Counter[str]) -> RouteReport:
     came = sum(entries[entry] for entry in ORIGIN_ENTRIES.values())
     return {
         "name": name,
-        "made": came - entries["accepted"] + entries[JOINED_ENTRY],
+        "made": came - entries["accepted"],
         "split": entries["split"],
         "open": came - sum(entries[state] for state in CLOSED_STATES),
         "parked": entries["unmatched"],

@@ -22,9 +22,9 @@ from esb.engine.store.outbox.accounting import (
     hour_of,
 )
 from esb.engine.store.outbox.rows import IS_HELD, unpack_values
+from esb.engine.store.parts.registry import count_rows_of, rows_of
 from esb.features.quality.daily_figures import BOOK, REFUSED
 from esb.features.report.buckets import DELAY_BOUNDS_S
-from esb.message.csv.joined_rows import ROWS_BOOK
 
 _NEVER: Final = 2**53
 _IN_PERIOD = f"m.accepted_at >= :since AND NOT ({IS_PROBE})"
@@ -49,10 +49,10 @@ _HELD_MESSAGES = f"""SELECT route, state, trace, :now - accepted_at FROM message
 WHERE {IS_HELD} AND {_IN_PERIOD}
 AND (state <> 'dead' OR NOT EXISTS (SELECT 1 FROM delivery WHERE message = m.id))"""
 _BUCKET = " ".join(f"WHEN seconds <= {bound} THEN {number}" for number, bound in enumerate(DELAY_BOUNDS_S))
-_DELAYS = f"""SELECT target, CASE {_BUCKET} ELSE {len(DELAY_BOUNDS_S)} END, count(*), sum(seconds) FROM (
-SELECT d.target, max(0, d.ended_at - coalesce(nullif(d.since, 0), m.accepted_at)) AS seconds
+_DELAYS = f"""SELECT target, CASE {_BUCKET} ELSE {len(DELAY_BOUNDS_S)} END, sum(rows), sum(rows * seconds) FROM (
+SELECT d.target, {rows_of("m.id")} AS rows, max(0, d.ended_at - coalesce(nullif(d.since, 0), m.accepted_at)) AS seconds
 FROM message m CROSS JOIN delivery d ON d.message = m.id WHERE {_IN_PERIOD} AND d.state = 'delivered') GROUP BY 1, 2"""
-_DECISIONS = f"""SELECT route, {opened("trace")}, count(*) FROM message m WHERE {_IN_PERIOD}
+_DECISIONS = f"""SELECT route, {opened("trace")}, {count_rows_of("m.id")} FROM message m WHERE {_IN_PERIOD}
 AND instr({opened("trace")}, CAST('cases' AS BLOB)) GROUP BY 1, 2"""
 
 
@@ -123,7 +123,7 @@ def _count_entries(
 ) -> tuple[dict[str, Counter[str]], dict[str, Counter[str]]]:
     routes: dict[str, Counter[str]] = defaultdict(Counter)
     targets: dict[str, Counter[str]] = defaultdict(Counter)
-    books = {"messages": routes, ROWS_BOOK: routes, "deliveries": targets}
+    books = {"messages": routes, "deliveries": targets}
     probed = {PROBED_MESSAGES: (routes, "accepted"), PROBED_DELIVERIES: (targets, "planned")}
     for book, name, entry, count in entries:
         if book in books:

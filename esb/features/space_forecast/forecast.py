@@ -9,7 +9,6 @@ from math import ceil
 from typing import TYPE_CHECKING, Final
 
 from esb.config.model import Config
-from esb.config.sections.part_keys import find_split, part_size
 from esb.config.sections.topics import retention_by_name
 from esb.config.specs.routes import Retention
 from esb.engine.bus import Bus
@@ -99,8 +98,6 @@ def _describe(config: Config, needs: Mapping[str, float], space: int) -> Problem
     route = config.routes.get(name)
     owner, key = (name, "keep") if route is None else (f'route "{name}"', "retain")
     remedy = f"Shorten its `{key}`, or raise `retain.space` in [defaults]"
-    if route is not None and find_split(route) is not None and part_size(route) == 1:
-        remedy = f"{remedy}. Rows for a table or for one file take far less with `size = 500` in the split"
     return {
         "component": "retain.space",
         "state": "degraded",

@@ -14,6 +14,7 @@ from esb.admin.store.data_folder import RETIRED_FOLDER, read_worker_count
 from esb.config.model import Config
 from esb.engine.register.owners import Owners
 from esb.engine.store.counter_guards import is_owner
+from esb.engine.store.parts.registry import count_rows_of
 from esb.engine.store.reader import open_database
 from esb.engine.store.sqlite import cursor_table, migrations
 from esb.engine.store.sqlite.locations import find_stores
@@ -32,12 +33,13 @@ _STORE_FILES = (
     "reserve",
     DATABASE_NAME,
 )
-_COUNT_SQL = """SELECT
-(SELECT count(*) FROM delivery WHERE state IN ('due', 'forwarded')) + (SELECT count(*) FROM message WHERE stage <> ''),
+_COUNT_SQL = f"""SELECT
+(SELECT {count_rows_of("d.message")} FROM delivery d WHERE state IN ('due', 'forwarded'))
+    + (SELECT count(*) FROM message WHERE stage <> ''),
 (SELECT count(*) FROM delivery WHERE state IN ('dead', 'parked'))
     + (SELECT count(*) FROM message WHERE state IN ('quarantined', 'unmatched')) + (SELECT count(*) FROM notice),
 (SELECT count(*) FROM ledger WHERE expires > :now) + (SELECT count(*) FROM keyring WHERE expires > :now),
-(SELECT count(*) FROM message),
+(SELECT {count_rows_of("m.id")} FROM message m),
 (SELECT count(*) FROM pause) + (SELECT count(*) FROM receipt WHERE sent = 0)
     + (SELECT count(*) FROM state) + (SELECT count(*) FROM timer) + (SELECT count(*) FROM newest_value)"""
 

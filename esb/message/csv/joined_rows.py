@@ -1,5 +1,5 @@
-"""The bodies of many rows in one body, for a split with `size`. The joined body stays readable, and its layout gives
-back the exact bytes of each row. Pure functions."""
+"""The bodies of many rows of a split in one body. The joined body stays readable, and its layout gives back the exact
+bytes of each row. Pure functions."""
 
 from __future__ import annotations
 
@@ -19,13 +19,8 @@ from esb.message.delivery_marks import ROWS_KEY
 
 ANY_KEY: Final = "=*"
 """The order key of a part at a target that overwrites: two parts may have a key in common."""
-ROWS_BOOK: Final = "rows"
-JOINED_ENTRY: Final = "joined"
-"""Beside the accounting: the rows of a route less the messages that hold them."""
-JOINED_MESSAGES: Final = "joined messages"
-"""The same rows, by the state of their messages. The entry "accepted" has all of them."""
-JOINED_DELIVERIES: Final = "joined deliveries"
-"""The rows that a target has got, less the deliveries that held them. The entry is their route."""
+MAX_PART_ROWS: Final = 500
+"""Rows of one part. The window of a lane has room for four such parts."""
 ORIGINALS_KEY: Final = "originals"
 """In the decision log of a returned file of bad rows: the rows in the store that its parts correct."""
 UNSTORED_KEY: Final = "unstored"
@@ -46,6 +41,11 @@ class Layout(Struct, frozen=True, array_like=True):
     head: int
     sizes: list[int]
     checksum: int
+
+    @property
+    def row_bytes(self) -> int:
+        """The size of all rows, each with its head."""
+        return sum(self.sizes) + self.head * len(self.sizes)
 
     def divide(self, joined: bytes) -> list[bytes]:
         """Divides a joined body into the body of each row. Raises BodyDamaged if it differs from what was joined."""
@@ -84,7 +84,7 @@ def to_steps(numbers: Sequence[int]) -> list[int]:
 
 
 class PartRows(Struct, frozen=True, array_like=True):
-    """Lists the rows in one part of a split with `size`, which joins many rows.
+    """Lists the rows of a split that are joined in one part.
 
     It is stored in the part's decision log. A row without a line has the line 0. Each of the business `keys` has
     equally many values for each row.
@@ -105,8 +105,8 @@ class PartRows(Struct, frozen=True, array_like=True):
 class DeliveryRows(Struct, frozen=True, array_like=True):
     """The record of which rows of a split a delivery carries, as it is stored among the delivery's values.
 
-    `whole` is the uid of the split message. A row that has left its part has a `line` and no `layout`, and keeps its id
-    by the `round` of that part.
+    `whole` is the uid of the split message. A single row has this record only if a release up to 1.0 has planned it,
+    which gave it another delivery id. It then has no `layout`.
     """
 
     whole: str
@@ -116,16 +116,27 @@ class DeliveryRows(Struct, frozen=True, array_like=True):
     line: int | None = None
     part_row: int = 0
     others: tuple[str, ...] = ()
-    """Of a row that has left: the row of its part in the store, and the other targets of that part."""
+    """Up to 1.0, of a row that has left its part: the row of that part in the store, and its other targets."""
     left: tuple[int, ...] = ()
-    """The positions of the rows that have left this delivery. No later round sends them."""
+    """Up to 1.0: the positions of the rows that have left this delivery."""
     unchanged: tuple[int, ...] = ()
-    """The positions of the rows that this round leaves out, because it replays only changes."""
+    """Up to 1.0: the positions of the rows that this round leaves out, because it replays only changes."""
+    stride: int = 0
+    """The distance between the numbers that the store has reserved for the deliveries of two neighbouring rows. It is 0
+    in a part of a release up to 1.0."""
+    order_keys: Sequence[str] = ()
+    """The order key of each row, where they differ from that of the part."""
+    notes: Sequence[str] = ()
+    """The note of each row's receipt, where they differ."""
+
+    def numbers(self, first: int) -> list[int]:
+        """Returns the number that the store has reserved for each row's delivery. `first` is that of the part."""
+        if not self.stride:
+            return [first]
+        return list(accumulate([step * self.stride for step in self.index_steps[1:]], initial=first))
 
     def sent_positions(self) -> list[int]:
-        """The positions of the rows that the delivery sends now: all but those that have left it, or that a replay
-        skips as unchanged.
-        """
+        """The positions of the rows that the delivery sends."""
         return sorted(set(range(len(self.index_steps))).difference(self.left, self.unchanged))
 
     @classmethod
@@ -145,18 +156,6 @@ def has_joined_rows(values: Mapping[str, str]) -> bool:
     """Whether the delivery with these stored values has several rows of a split joined in its body."""
     rows = DeliveryRows.of(values)
     return rows is not None and rows.layout is not None
-
-
-def count_joined(values: Mapping[str, str]) -> int:
-    """Returns how many rows a delivery sends beyond the one that it is counted as; 0 for a delivery without rows."""
-    rows = DeliveryRows.of(values)
-    return 0 if rows is None else len(rows.index_steps) - len({*rows.left, *rows.unchanged}) - 1
-
-
-def with_rows(values: Mapping[str, str], **changes: tuple[int, ...]) -> Mapping[str, str]:
-    """Returns the values of a delivery with these fields of its `DeliveryRows` changed. Values without rows stay."""
-    rows = DeliveryRows.of(values)
-    return values if rows is None else msgspec.structs.replace(rows, **changes).added_to(values)
 
 
 class _Decisions(Struct):

@@ -8,7 +8,7 @@ from support.encryption import encrypting
 
 from esb.admin.control_bus import create_control_bus
 from esb.admin.endpoints import find_endpoint
-from esb.admin.messages.message_words import format_rows, format_waiting
+from esb.admin.messages.message_words import format_rows
 from esb.engine.store import retention, unsaved_messages
 from esb.testing.harness import open_harness
 
@@ -93,8 +93,7 @@ async def test_the_backlog_of_a_target_is_shown_in_rows(tmp_path, key):
         await load(bus, *range(1, 10))
         targets = {item["name"]: item for item in (await call(bus, "GET", "/status"))["targets"]}
         (group,) = (await call(bus, "GET", "/waiting"))["groups"]
-    assert [(item["waiting"], format_waiting(item)) for item in (targets["db"], group)] == [(3, "9 rows")] * 2
-    assert format_waiting(targets["api"]) == 0
+    assert [item["waiting"] for item in (targets["db"], group, targets["api"])] == [9, 9, 0]
 
 
 async def test_duplicates_are_dropped_and_pruned_rows_are_not_guessed(tmp_path):

@@ -195,7 +195,7 @@ def planned_rows(planner: Planner, bus: Harness, body: bytes) -> list[Any]:
         error, is_finished = reader.start(0), False
         while error is None and not is_finished:
             plans, error, is_finished = reader.next_chunk()
-            found += [list(plans), join_rows(planner.route, plans), join_rows(planner.route, plans, each_alone=True)]
+            found += [list(plans), join_rows(planner.route, plans)]
     reader.close()
     return [found, str(error), guesses, reader.may_have_bad_parts]
 

@@ -10,7 +10,6 @@ from support.encryption import encrypting
 
 from esb.admin.control_bus import create_control_bus
 from esb.admin.endpoints import find_endpoint
-from esb.admin.messages import backlog
 from esb.admin.store import message_queries
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.staged import faulty_files
@@ -260,17 +259,6 @@ async def test_a_fault_in_the_memory_of_files_does_not_fail_the_settlement(tmp_p
     assert "its corrected file may repeat rows" in caplog.text
 
 
-async def test_the_rows_of_a_long_backlog_are_not_counted(tmp_path, monkeypatch):
-    async with open_shop(tmp_path, SIZE) as shop:
-        await pause(shop)
-        await shop.load(*range(60))
-        control = create_control_bus(shop.harness.bus)
-        figures = await control.query(message_queries.targets)
-        assert await control.backlog.count_waiting_rows(figures) == {"db": {"waiting_rows": 60}}
-        monkeypatch.setattr(backlog, "MAX_COUNTED_DELIVERIES", 1)
-        assert await control.backlog.count_waiting_rows(figures) == {}
-
-
 async def read_figures(shop):
     control = create_control_bus(shop.harness.bus)
     status, traffic = [await find_endpoint("GET", path).handler(control, {}) for path in ("/status", "/traffic")]
@@ -279,7 +267,7 @@ async def read_figures(shop):
     return (
         [route.route[name] for name in ("accepted", "open", "states")],
         [target.target[name] for name in ("delivered", "parked", "dead")],
-        target.target.get("waiting_rows", target.target["waiting"]),
+        target.target["waiting"],
         (overview.today, overview.rates.per_minute, target.rates.per_minute, target.rates.error_rate),
     )
 
@@ -293,5 +281,5 @@ async def test_people_see_the_same_figures_with_and_without_size(tmp_path, size)
         await pause(shop)
         await shop.load(*range(100, 160))
         assert (await read_figures(shop))[:3] == ([122, 60, states | {"split": 2}], [58, 0, 1], 60)
-        listed = await shop.harness.bus.store.query(message_queries.messages, limit=1)
-        assert listed[0].place == ("10 rows from line 52" if size else "line 61")
+        listed = await create_control_bus(shop.harness.bus).query(message_queries.messages, limit=1)
+        assert listed[0].place == "line 61"

@@ -41,7 +41,7 @@ amount = 'decimal(body.Amount)'
 note = 'body.Note'
 [route.sales]
 from = { file = "in", match = "*.csv", done = "in/done", bad = "in/bad" }
-do = [{ read = "csv" }, { split = "rows", size = 500 }, { map = "sale" }, { write = "json" }]
+do = [{ read = "csv" }, { split = "rows" }, { map = "sale" }, { write = "json" }]
 keys = { receipt = "{body.Receipt}" }
 once_for = "12h"
 to = ["database"]
@@ -134,8 +134,8 @@ def check_waiting_rows(load, lines):
     assert sorted(line for line, _ in quarantined + dead) == [n for n in lines if n % PERIOD in BAD_PIECES]
     for line, reason in quarantined:
         assert {UNREADABLE: f"line {line}", REFUSED_BY_MAP: "many"}[line % PERIOD] in reason
-    for line, reason in dead:
-        assert re.search(f"line {line}: .*sales_pieces_check", reason)
+    for _, reason in dead:
+        assert "sales_pieces_check" in reason
 
 
 @pytest.mark.parametrize(("rows", "kills"), [(6000, 1), pytest.param(1_000_000, 5, marks=pytest.mark.soak)])

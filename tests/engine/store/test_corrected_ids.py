@@ -19,6 +19,7 @@ from support.waiting import until
 from esb.admin.control_bus import create_control_bus
 from esb.admin.held.dead_letter_commands import show_held
 from esb.features.replay.handlers import preview_replay
+from esb.message.ids import NumberedUids
 from esb.testing.harness import Harness, open_harness
 
 CONFIG = """esb = 2
@@ -199,7 +200,7 @@ defaults.owner = "tests@example.org"
 target.db = { sql = "sqlite:stock.db", table = "stock", id_column = "id" }
 [route.r]
 from = { http = "POST /r" }
-do = [{ read = "csv", types = { n = "int" } }, { split = "rows", size = 10 }, { write = "json" }]
+do = [{ read = "csv", types = { n = "int" } }, { split = "rows", size = 2 }, { write = "json" }]
 to = ["db"]
 """
     with closing(sqlite3.connect(tmp_path / "stock.db")) as db:
@@ -209,4 +210,5 @@ to = ["db"]
             [letter] = await until(lambda: held_items.found(bus.bus.store, "dead"))
             await send_edited(bus, letter.id, b'{"n": 2}')
         rows = db.execute("SELECT id FROM stock ORDER BY n").fetchall()
-    assert rows == [(f"{accepted.id}.db/1",), (f"{accepted.id}.db.c1/2",)]
+    uids = NumberedUids(accepted.id, "part")
+    assert rows == [(f"{uids.uid(1)}.db",), (f"{uids.uid(2)}.db.c1",)]

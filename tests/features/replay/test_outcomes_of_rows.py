@@ -1,4 +1,4 @@
-"""A delivery of many rows has arrived only if its target has taken each of them."""
+"""A replay of the rows of a part reports the outcome of each row."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ defaults.owner = "tests@example.org"
 target.db = { sql = "sqlite:///shop.db", table = "stock", upsert = "sku" }
 [route.stock]
 from = { memory = "stock" }
-do = [{ read = "csv" }, { split = "rows", size = 10 }, { write = "json" }]
+do = [{ read = "csv" }, { split = "rows", size = 3 }, { write = "json" }]
 to = ["db"]
 """
 
@@ -26,8 +26,8 @@ def run_sql(folder: Path, script: str) -> None:
         db.executescript(script)
 
 
-@pytest.mark.parametrize(("path", "allowed"), [("/replays", 9), ("/replays", 2), ("/replays", 0), ("/send-again", 2)])
-async def test_a_repeat_is_held_if_one_of_its_rows_is_refused(tmp_path: Path, path: str, allowed: int) -> None:
+@pytest.mark.parametrize(("path", "allowed"), [("/replays", 9), ("/replays", 2), ("/replays", 0), ("/send-again", 0)])
+async def test_a_repeated_row_is_held_if_it_is_refused(tmp_path: Path, path: str, allowed: int) -> None:
     run_sql(tmp_path, "CREATE TABLE stock (sku TEXT PRIMARY KEY, n TEXT)")
     async with open_page_bus(tmp_path, CONFIG, real=["db"]) as bus:
         await bus.harness.send("stock", "sku,n\nA,1\nB,2\nC,3\n")
@@ -45,4 +45,6 @@ async def test_a_repeat_is_held_if_one_of_its_rows_is_refused(tmp_path: Path, pa
             while path == "/replays" and result.get("phase", "running") == "running":
                 await bus.harness.advance(0.5)
                 result = await (await bus.client.get("/replays/one")).json()
-    assert (result["arrived"], result["waiting"], result["held"]) == ((1, 0, 0) if allowed == 9 else (0, 0, 1))
+    sent = 3 if path == "/replays" else 1
+    arrived = min(allowed, sent)
+    assert (result["arrived"], result["waiting"], result["held"]) == (arrived, 0, sent - arrived)

@@ -78,11 +78,6 @@ async def test_a_change_that_may_be_for_another_record_is_left_out(request_line)
         assert len(harness.targets["db"].bodies) == 3
 
 
-async def test_a_stored_part_with_some_outdated_rows_is_reported(tmp_path):
-    async with open_shop(tmp_path, IN_PARTS, "A,2 B,3", "A,1") as (harness, _):
-        assert "1 left out that may overwrite" in (await replay(harness, through="sent"))["note"]
-
-
 async def test_a_release_keeps_newer_values_from_dead_and_delivered_items(tmp_path):
     async with open_shop(tmp_path, CONFIG, "A,0", "A,2", "A,1") as (harness, _):
         response = await release_held(create_control_bus(harness.bus), {"kind": "dead", "all": True, "delivered": True})

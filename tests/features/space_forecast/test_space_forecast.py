@@ -29,7 +29,9 @@ to = ["erp"]
 """
 
 
-async def warnings(nights: list[int], space: str = "5MB", journey: str = "900d", split: str = "") -> list[str]:
+async def warnings(
+    nights: list[int], space: str = "5MB", journey: str = "900d", split: str = ", size = 1"
+) -> list[str]:
     """The warning at noon after each night, in which a file with so many rows has come."""
     found = []
     async with open_harness(CONFIG.format(space=space, journey=journey, split=split), real=["erp"]) as bus:
@@ -47,16 +49,15 @@ async def warnings(nights: list[int], space: str = "5MB", journey: str = "900d",
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("split", ["", ", size = 2"])
-async def test_a_nightly_file_is_reported_after_its_third_night_with_route_and_remedy(split: str) -> None:
+@pytest.mark.parametrize("split", [", size = 1", ", size = 2"])
+async def test_a_nightly_file_is_reported_after_its_third_night_with_its_route(split: str) -> None:
     first, second, third = await warnings([40] * 3, split=split)
     assert first == second == ""
     assert third.startswith('route "prices" will fill `retain.space` (5 MB) before `retain` ends')
-    assert ("`size = 500`" in third) == (not split)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("setting", [{"journey": "30d"}, {"split": ", size = 500"}, {"space": "15MB"}])
+@pytest.mark.parametrize("setting", [{"journey": "30d"}, {"split": ""}, {"space": "15MB"}])
 async def test_a_route_that_fits_and_a_store_that_is_nearly_empty_are_not_reported(setting: dict[str, str]) -> None:
     assert await warnings([40] * 3, **setting) == [""] * 3
 

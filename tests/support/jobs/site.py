@@ -198,7 +198,7 @@ class Site:
     async def count_delivered(self, names: Sequence[str]) -> int:
         """Counts each row of a joined delivery."""
         targets = [target for target in await self._read_targets() if target["name"] in names or not names]
-        return sum(target["delivered"] + target.get("joined", {}).get("delivered", 0) for target in targets)
+        return sum(target["delivered"] for target in targets)
 
     async def _is_idle(self) -> bool:
         return not any(target["waiting"] for target in await self._read_targets())

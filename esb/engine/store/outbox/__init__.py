@@ -13,7 +13,7 @@ The other modules have one topic each:
 - Repeats: `idempotency/`, `positions.py`.
 - Order: `ordering.py` at a target, `turns.py` on a route.
 - Retries: `early_retries.py`, `delivery_batches.py`.
-- Counts: `accounting.py`, `joined_counts.py`, `unsaved_counts.py`, `repairs.py`.
+- Counts: `accounting.py`, `unsaved_counts.py`, `repairs.py`.
 - The index of newest values: `record_keys.py`, `value_index.py`, `value_indexing.py`.
 - Actions of operators: `reentry.py`, `newer_values.py`, `outdated_marks.py`, `retarget.py`, `moved_targets.py`.
 - Groups of nodes: `handed_over.py`, `home_records.py`.

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Mapping
 
 from msgspec import Struct
 
+from esb.engine.store.parts.registry import count_rows_of
 from esb.engine.store.sqlite.bulk_insert import BulkInsert
 
 ORIGIN_ENTRIES = {
@@ -78,18 +79,20 @@ class AccountingEntries(Struct, eq=False):
         """Adds `n` to the count with this key, which may belong to any book of the accounting."""
         self.sums[key] = self.sums.get(key, 0) + n
 
-    def change_state(self, target: str, created: float, size: int, before: str, after: str) -> None:
-        """Counts a delivery's change from one state to another; a change back writes the reverse."""
+    def change_state(self, target: str, created: float, size: int, before: str, after: str, rows: int = 1) -> None:
+        """Counts a delivery's change from one state to another; a change back writes the reverse. A part has many
+        `rows`.
+        """
         if before in WAITING_STATES:
             if after not in WAITING_STATES:
-                self.add_waiting(target, rows=-1, size=-size)
-                self.add_delivery(target, created, after)
+                self.add_waiting(target, rows=-rows, size=-size)
+                self.add_delivery(target, created, after, rows)
             return
-        self.add_delivery(target, created, before, n=-1)
+        self.add_delivery(target, created, before, n=-rows)
         if after in WAITING_STATES:
-            self.add_waiting(target, rows=1, size=size)
+            self.add_waiting(target, rows=rows, size=size)
         else:
-            self.add_delivery(target, created, after)
+            self.add_delivery(target, created, after, rows)
 
     def add_waiting(self, target: str, rows: int, size: int) -> None:
         """Adds to the number and bytes of deliveries that wait for this target; negative numbers subtract."""
@@ -212,11 +215,11 @@ def count_rows(db: sqlite3.Connection, since: float = 0.0) -> Counts:
     total.
     """
     counted: Counts = Counter()
-    messages = "SELECT route, state, count(*) FROM message WHERE accepted_at >= ? GROUP BY 1, 2"
-    deliveries = "SELECT target, state, count(*) FROM delivery GROUP BY 1, 2"
+    messages = f"SELECT route, state, {count_rows_of('m.id')} FROM message m WHERE accepted_at >= ? GROUP BY 1, 2"
+    deliveries = f"SELECT target, state, {count_rows_of('d.message')} FROM delivery d GROUP BY 1, 2"
     if since:
-        deliveries = """SELECT d.target, d.state, count(*) FROM delivery d JOIN message m ON m.id = d.message
-        WHERE m.accepted_at >= ? GROUP BY 1, 2"""
+        deliveries = f"""SELECT d.target, d.state, {count_rows_of("m.id")} FROM delivery d
+        JOIN message m ON m.id = d.message WHERE m.accepted_at >= ? GROUP BY 1, 2"""
     delivery_parameters = (since,) if since else ()
     queries = [("messages", messages, (since,)), ("deliveries", deliveries, delivery_parameters)]
     for book, query, parameters in queries:

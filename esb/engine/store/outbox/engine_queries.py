@@ -16,6 +16,7 @@ from esb.engine.store.records import MessageStatus, SenderStatus, StoredDelivery
 from esb.engine.store.sqlite.selects import select_rows, select_value
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID
 from esb.engine.store.staged.step_requests import read_sender_answer
+from esb.message.delivery_marks import ROWS_KEY
 from esb.plugin.remote_steps import ROUTE_PREFIX
 
 _DUE = """SELECT row_number() OVER (ORDER BY due, id) AS position, id FROM (SELECT id, due FROM delivery
@@ -39,11 +40,13 @@ def read_due(
     fresh = [number for _, number in due if number not in in_hand]
     rows: list[StoredDelivery] = []
     bytes_read = 0
+    rows_read = 0
     with closing(iter_deliveries(db, fresh[:limit])) as deliveries:
         for row in deliveries:
             rows.append(row)
             bytes_read += 0 if row.content is None else row.size
-            if size is not None and bytes_read >= size:
+            rows_read += len(row.numbers) if ROWS_KEY in row.values else 1
+            if rows_read >= limit or (size is not None and bytes_read >= size):
                 return rows, row.row != fresh[-1]
     return rows, len(fresh) > limit
 

@@ -13,6 +13,7 @@ from collections.abc import Mapping
 from esb.engine.store.outbox.idempotency.ledger import IS_KEY
 from esb.engine.store.outbox.rows import DELIVERY_CELLS, MAYBE_SENT_NOTE, RELEASED_NOTE, PendingWrite
 from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.parts.registry import count_rows_of
 from esb.engine.store.sqlite import cursor_table
 
 _MEMBERS = ("group", "roster")
@@ -83,7 +84,8 @@ def mark_taken_over(transaction: Transaction, pending_writes: Mapping[int, Pendi
 
 def count_by_target(db: sqlite3.Connection) -> list[tuple[str, int]]:
     """Returns how many deliveries the broker has, by target."""
-    return db.execute("SELECT target, count(*) FROM delivery WHERE state = 'forwarded' GROUP BY target").fetchall()
+    query = f"SELECT target, {count_rows_of('d.message')} FROM delivery d WHERE state = 'forwarded' GROUP BY target"
+    return db.execute(query).fetchall()
 
 
 def list_queues(db: sqlite3.Connection) -> list[tuple[str, str]]:

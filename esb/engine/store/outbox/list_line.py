@@ -44,6 +44,11 @@ _UP_TO_NEXT_LIST: Final = f"seq <= coalesce((SELECT min(seq) {_LISTS}), 1e19)"
 _WAKE_RECORDS: Final = f"""{_WAKE} AND id IN (SELECT id FROM (
 SELECT id, min(seq) {_LOWER_RECORDS} AND {_UP_TO_NEXT_LIST} GROUP BY order_key UNION ALL
 SELECT id, min(seq) {_HIGHER_RECORDS} AND {_UP_TO_NEXT_LIST} GROUP BY order_key))""".format(target=":target")
+_IS_MOVING: Final = "seq < head.seq AND attempts = 0 AND (state = 'forwarded' OR due IS NOT NULL)"
+_STALLED_PART: Final = f"""SELECT head.message FROM delivery head CROSS JOIN joined ON joined.message = head.message
+WHERE head.id = (SELECT id {_LISTS} ORDER BY seq LIMIT 1) AND +head.state = 'due' AND head.due IS NULL
+AND NOT EXISTS (SELECT 1 {_LOWER_RECORDS} AND {_IS_MOVING})
+AND NOT EXISTS (SELECT 1 {_HIGHER_RECORDS} AND {_IS_MOVING})""".format(target=":target")
 
 
 def list_key(db: sqlite3.Connection) -> str:
@@ -67,12 +72,22 @@ def first_of_target(db: sqlite3.Connection, target: str) -> int:
     return int(select_value(db, _FIRST, {"target": target}))
 
 
+def find_stalled_part(db: sqlite3.Connection, target: str) -> int | None:
+    """Returns the message of the first list, if it is a part of many rows that waits only for records that have failed.
+
+    Its rows with other keys need not wait for those.
+    """
+    message: int | None = select_value(db, _STALLED_PART, {"target": target, "any": list_key(db)})
+    return message
+
+
 def wake_crossing(transaction: Transaction, target: str, *, has_list_left: bool) -> None:
     """Makes the deliveries due that have only waited for a list, or for a record, which has left its line.
 
     They can be the target's whole backlog, so its lane reads them from the store.
     """
     db = transaction.db
+    transaction.crossed_targets.add(target)
     values = {"target": target, "any": list_key(db), "now": transaction.now}
     if db.execute(_WAKE_RECORDS if has_list_left else _WAKE_LIST, values).rowcount:
         transaction.has_followers = True

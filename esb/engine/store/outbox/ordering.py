@@ -51,6 +51,10 @@ WHERE head.state = 'due' AND head.due IS NULL AND NOT {list_line.IS_BEHIND_OTHER
 """The heads without a due time in the lines that some rows have left, each with one of these rows. The same
 statement names the targets with lists, because most have none, and a second statement would slow each commit."""
 _WAKE = "UPDATE delivery SET due = ? WHERE id IN (SELECT value FROM json_each(?))"
+_WAKE_FREE = f"""UPDATE delivery AS head SET due = :due WHERE id IN (SELECT value FROM json_each(:rows))
+AND +state = 'due' AND due IS NULL AND id = (SELECT id FROM delivery INDEXED BY delivery_line
+WHERE target = head.target AND order_key = head.order_key AND line IS NOT NULL ORDER BY seq LIMIT 1)
+AND NOT {list_line.IS_BEHIND_OTHERS}"""
 _PARK_FOLLOWERS = """UPDATE delivery SET state = 'parked', error = ?, cause = '', fingerprint = ?
 WHERE target = ? AND order_key = ?
 AND line IS NOT NULL AND state = 'due' AND due IS NULL"""
@@ -69,7 +73,8 @@ _KEYLESS = "target = :target AND order_key IS NULL AND batch = ''"
 _WITHOUT_KEY = f"""SELECT id FROM delivery INDEXED BY delivery_due
 WHERE state = 'due' AND due IS NOT NULL AND (attempts OR due <= :now) AND {_KEYLESS} UNION ALL
 SELECT id FROM delivery INDEXED BY delivery_held WHERE state IN ('dead', 'parked') AND {_KEYLESS} ORDER BY id"""
-_JOIN_LINE = f"UPDATE delivery SET seq = id, line = {IN_LINE} WHERE id = ? AND state = 'due'"
+_SPAN = "coalesce((SELECT last_message - joined.message FROM joined WHERE joined.message = delivery.message), 0)"
+_JOIN_LINE = f"UPDATE delivery SET seq = id + {_SPAN}, line = {IN_LINE} WHERE id = ? AND state = 'due'"
 _END_LINES = f"""UPDATE delivery INDEXED BY delivery_line
 SET line = NULL, order_key = NULL, due = CASE state WHEN 'due' THEN coalesce(due, ?) ELSE due END
 WHERE target = ? AND line IS NOT NULL AND {IS_NO_SLIP}"""
@@ -79,6 +84,7 @@ Line = tuple[str, str]
 """A target and an order key."""
 
 _ID, _TARGET, _STATE, _DUE, _KEY = DELIVERY_CELLS.positions("id", "target", "state", "due", "order_key")
+(_MESSAGE,) = DELIVERY_CELLS.positions("message")
 _SEQ, _LINE, _ERROR, _FINGERPRINT = DELIVERY_CELLS.positions("seq", "line", "error", "fingerprint")
 _decode_heads = msgspec.json.Decoder(dict[int, int]).decode
 
@@ -196,6 +202,8 @@ def assign_positions(db: sqlite3.Connection, pending_writes: Sequence[PendingWri
             crossing = crossing_ends.last_before(*line) if overwrites else 0
             # Row numbers are given out before the transaction: one that commits late must not get an earlier position.
             seq = max(row[_ID], last + 1, crossing + 1)
+            if pending_write.parts and row[_MESSAGE] in pending_write.parts:
+                seq += pending_write.parts[row[_MESSAGE]].span  # a part has the position of its last row
             batch_ends[line] = (max(state, IN_LINE), seq)
             if overwrites:
                 crossing_ends.add(*line, seq)
@@ -278,6 +286,12 @@ def wake_heads(transaction: Transaction, ended: Sequence[StoredDelivery]) -> dic
     transaction.has_followers = True
     transaction.db.execute(_WAKE, (transaction.now, msgspec.json.encode(list(predecessors))))
     return {predecessors[head.row]: head for head in transaction.read_deliveries(predecessors)}
+
+
+def wake_free(transaction: Transaction, rows: Sequence[int], due: float) -> None:
+    """Makes those of these deliveries due that are in a line, and wait for no other."""
+    values = {"rows": msgspec.json.encode(rows), "due": due, "any": list_line.list_key(transaction.db)}
+    transaction.db.execute(_WAKE_FREE, values)
 
 
 def park_line(transaction: Transaction, row: int, target: str, key: str) -> int:

@@ -8,7 +8,7 @@ import re
 import sqlite3
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from itertools import count
+from itertools import count, islice
 from typing import Any, NamedTuple, TypeVar
 
 import msgspec
@@ -21,6 +21,7 @@ from esb.engine.store.records import (
     Acceptance,
     BusinessKeys,
     DuplicatePolicy,
+    JoinedRows,
     MessageState,
     NewBody,
     NewDelivery,
@@ -90,13 +91,19 @@ class RowNumbers:
     store's thread share it: a `count` needs no lock.
     """
 
-    __slots__ = ("next_body", "next_delivery", "next_message")
+    __slots__ = ("_deliveries", "_messages", "next_body", "next_delivery", "next_message")
 
     def __init__(self, body: int = 0, message: int = 0, delivery: int = 0) -> None:
         """The arguments are the last numbers in use."""
         self.next_body = count(body + 1).__next__
-        self.next_message = count(message + 1).__next__
-        self.next_delivery = count(delivery + 1).__next__
+        self._messages = count(message + 1)
+        self._deliveries = count(delivery + 1)
+        self.next_message = self._messages.__next__
+        self.next_delivery = self._deliveries.__next__
+
+    def reserve(self, messages: int, deliveries: int) -> tuple[int, int]:
+        """Gives out so many numbers in a row, and returns the first of each kind. No other thread runs within `min`."""
+        return min(islice(self._messages, messages)), min(islice(self._deliveries, deliveries))
 
 
 class HandoverKey(NamedTuple):
@@ -154,6 +161,8 @@ class PendingWrite(Struct, eq=False):
     """A delivery has an order key."""
     former_order_keys: list[tuple[int, str]] | None = None
     """The former spellings of order keys, each with the row of its delivery."""
+    parts: dict[int, JoinedRows] | None = None
+    """The parts of many rows, by the rows of their messages."""
     after: asyncio.Future[Stored] | None = None
     """The future of an earlier pending write. When that is not stored, this one is refused."""
 
@@ -188,7 +197,7 @@ def add_messages(
     """Adds the rows of messages, each followed by the messages that it hands to other routes."""
     headers = source = packed_headers = packed_source = None
     for message in messages:
-        row = numbers.next_message()
+        row = message.row or numbers.next_message()
         if message.turn is not None:
             pending_write.turns = _extended(pending_write.turns, [(row, message.turn)])
             message = message.before_turn()

@@ -30,7 +30,8 @@ from esb.engine.store.outbox.rows import (
     read_params,
     unpack_texts,
 )
-from esb.engine.store.records import QUESTION_NOTES, Original, StoredDelivery, Turn
+from esb.engine.store.parts import registry
+from esb.engine.store.records import QUESTION_NOTES, JoinedRows, Original, StoredDelivery, Turn
 from esb.engine.store.sqlite import body_table, uid_index
 from esb.engine.store.sqlite.bulk_insert import BulkInsert
 from esb.engine.store.sqlite.selects import Columns
@@ -75,8 +76,10 @@ class Transaction:
         "answered_messages",
         "begun_stages",
         "clock_unconfirmed",
+        "crossed_targets",
         "db",
         "delayed_targets",
+        "divided",
         "entries",
         "erased_deliveries",
         "has_followers",
@@ -131,6 +134,10 @@ class Transaction:
         """The highest message row and delivery row that were written."""
         self.delayed_targets: set[str] = set()
         """The targets of new deliveries that are not due yet."""
+        self.divided: list[tuple[str, int, int]] = []
+        """The waiting deliveries of parts that were divided: the target, the row and the number of rows of each."""
+        self.crossed_targets: set[str] = set()
+        """The targets at which a part may wait for single records that make no progress."""
         self.reply_notices: list[ReplyNotice] = []
         """Answers of messages, or the end of their planning."""
         self.answered_messages: list[int] = []
@@ -179,6 +186,7 @@ class Transaction:
         deliveries: list[Row] = []
         file_names: list[Row] = []
         business_keys: list[Row] = []
+        parts: dict[int, JoinedRows] = {}
         for pending_write in pending_writes:
             bodies += pending_write.bodies
             messages += pending_write.messages
@@ -192,7 +200,9 @@ class Transaction:
                 or pending_write.body_files
                 or pending_write.reply_notices
                 or pending_write.turns
+                or pending_write.parts
             ):
+                parts.update(pending_write.parts or {})
                 self.new_turns += pending_write.turns or ()
                 file_names += pending_write.file_names
                 business_keys += pending_write.business_keys or ()
@@ -204,6 +214,33 @@ class Transaction:
         self._insert(bodies, messages, deliveries)
         _FILE_NAME.insert(self.db, file_names)
         _KEYED.insert(self.db, business_keys)
+        if parts:
+            self._register_parts(parts, messages, deliveries)
+
+    def _register_parts(self, parts: Mapping[int, JoinedRows], messages: list[Row], deliveries: list[Row]) -> None:
+        """Lists new parts of many rows, and counts their rows beyond the first. The numbers that are reserved for these
+        rows must not be given out again after a restart.
+        """
+        registry.insert(self.db, [(row, it.count, row + it.span, it.last_uid) for row, it in parts.items()])
+        stored = {row[_ID]: row for row in messages if row[_ID] in parts}
+        for number, row in stored.items():
+            further = parts[number].count - 1
+            self.entries.add_message(row[_ROUTE], row[_ACCEPTED_AT], ORIGIN_ENTRIES["part"], further)
+            if row[_STATE] != "open":  # a whole list delivers its rows
+                self.entries.add_message(row[_ROUTE], row[_ACCEPTED_AT], row[_STATE], further)
+        for row in deliveries:
+            if part := parts.get(row[_OF_MESSAGE]):
+                accepted_at = stored[row[_OF_MESSAGE]][_ACCEPTED_AT]
+                self.entries.add_delivery(row[_TARGET], accepted_at, "planned", part.count - 1)
+                self.entries.add_waiting(row[_TARGET], rows=part.count - 1, size=0)
+                if row[_LINE] is not None and row[_DUE] is None:
+                    self.crossed_targets.add(row[_TARGET])
+        self.save_row_numbers()
+
+    def save_row_numbers(self) -> None:
+        """Saves how far row numbers are given out, so that none is used twice although it has no row."""
+        unused = (self.numbers.next_body(), self.numbers.next_message(), self.numbers.next_delivery())
+        self.db.execute("UPDATE node SET body = ?, message = ?, delivery = ?", unused)
 
     def add_repaired(self, pending_write: PendingWrite) -> None:
         """Registers the waiting deliveries of these new rows, to be checked for newer values before the commit."""

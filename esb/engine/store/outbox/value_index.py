@@ -31,9 +31,11 @@ from esb.engine.store.outbox.moved_targets import with_moved
 from esb.engine.store.outbox.ordering import last_row
 from esb.engine.store.outbox.record_keys import NO_KEY, WHOLE_LIST, RecordKeys, Write
 from esb.engine.store.outbox.transaction import iter_deliveries, read_deliveries
+from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite import cursor_table
 from esb.engine.store.sqlite.selects import select_rows, select_value
-from esb.message.csv.joined_rows import ANY_KEY
+from esb.message.csv.joined_rows import ANY_KEY, DeliveryRows
+from esb.message.ids import NumberedUids
 
 LATE_ROWS: Final = 2000
 """Deliveries before the newest that are read again: numbers are given out before the commit, so a lower one may come
@@ -167,6 +169,12 @@ def describe_target(db: sqlite3.Connection, records: RecordKeys, target: str) ->
     return {"targets": json.dumps(targets), "stamp": stamp, "has_record_lines": own.has_record_lines}
 
 
+def _name_row(part: StoredDelivery, rows: DeliveryRows, age: Age) -> str:
+    """Returns the delivery ID of the row of a part that has this age, which ends with the index of the row."""
+    distance = age[-1] - rows.index_steps[0] if rows.stride and len(age) > 1 else 0
+    return NumberedUids.after(part.uid, distance) + part.id.removeprefix(part.uid)
+
+
 def read_entries(
     db: sqlite3.Connection, records: RecordKeys, states: dict[int, str], wanted: Collection[str] = ()
 ) -> Iterator[tuple[str, IndexedWrite]]:
@@ -176,13 +184,14 @@ def read_entries(
     age_of = age_reader(db)
     for delivery in iter_deliveries(db, states):
         name = delivery.id
+        joined = delivery.joined
         has_ended = states[delivery.row] == "delivered"
         of_scopes = {}
         for write in records.of_delivery(db, delivery, age_of(delivery.message), wanted):
             entry = IndexedWrite(
                 age=pack_age(write.age),
                 delivery=delivery.row,
-                name=name,
+                name=name if joined is None else _name_row(delivery, joined, write.age),
                 detail=digest(write.detail),
                 line=digest(write.line),
                 fields=_join_columns(write.columns),

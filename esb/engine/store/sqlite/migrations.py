@@ -76,6 +76,8 @@ _FORMAT_23: dict[str, str] = {
 }
 """The scripts of format 23, each by the name of its first table."""
 _ADD_CONTENT = "ALTER TABLE newest_value ADD COLUMN content TEXT NOT NULL DEFAULT '';"
+_MARK_OLDER_PARTS = "ALTER TABLE node ADD COLUMN has_older_parts INTEGER NOT NULL DEFAULT 1;"
+"""The next start takes them over: see `parts/older_parts.py`."""
 _WITHOUT_CONTENT = "CREATE TEMP VIEW newest_value AS SELECT *, '' AS content FROM main.newest_value;"
 
 
@@ -169,7 +171,7 @@ MIGRATIONS: tuple[str | Callable[[sqlite3.Connection, Cipher], None], ...] = (
     _read_sql("turns.sql"),
     _make_format_23,
     _ADD_CONTENT,  # Earlier releases also ignore the register, and would cross the positions of sources.
-    _read_sql("held_marks.sql"),
+    _read_sql("held_marks.sql") + _read_sql("joined.sql") + _MARK_OLDER_PARTS,
 )
 """MIGRATIONS[0] makes version 2 of version 1, and so on: SQL, or a function on the connection."""
 
@@ -188,6 +190,7 @@ _STAND_INS = {
     "caller_day": "CREATE TEMP TABLE caller_day (day, source, caller, version, accepted, refused, last);",
     "message_facts": _read_sql("older_facts.sql"),
     "turn": "CREATE TEMP TABLE turn (seq, line, key, message, mode);",
+    "joined": _read_sql("joined.sql").replace("CREATE TABLE", "CREATE TEMP TABLE"),
     "held_mark": "CREATE TEMP TABLE held_mark (mark, id, is_message);",
     **{table: _read_sql(name).replace("CREATE TABLE", "CREATE TEMP TABLE") for table, name in _FORMAT_23.items()},
 }

@@ -17,7 +17,7 @@ from esb.engine.store.outbox.newer_values import NewerValues
 from esb.engine.store.outbox.rows import HELD_STATES, PendingWrite, RowNumbers, pack, unpack_values
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.reader import Readers
-from esb.engine.store.records import NewMessage, StoredDelivery
+from esb.engine.store.records import NewMessage, PartKey, StoredDelivery
 from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES, BodyFiles
 from esb.engine.store.staged import (
     aggregates,
@@ -111,7 +111,7 @@ class StagedMessages:
             lambda transaction: commit_progress(transaction, [ready], prepared),
             [(ready.message.row, ready.message.source)],
         )
-        if progress.joined_rows:  # a part of many rows is sent from memory, so its file need not be read back
+        if any(new.joined for new in progress.made):  # a part is sent from memory, so its file need not be read back
             contents = _contents_of_files(progress.made, ready.made)
             for row in due:
                 row.content = contents.get(row.body_file or "", row.content)
@@ -164,13 +164,13 @@ class StagedMessages:
         """The targets at which a corrected row is held back if it would overwrite a newer value."""
         return self.new_guard().exact_targets if self.new_guard else ()
 
-    async def find_repeated(self, chunk: StageProgress) -> dict[str, int]:
+    async def find_repeated(self, chunk: StageProgress, keys: Sequence[PartKey | None]) -> dict[str, int]:
         """Maps each part of a chunk whose idempotency key belongs to a failed part to the row of that part, for
         `StageProgress.corrected`. The result is empty unless a target overwrites, because only then do ages matter.
         """
         if not chunk.has_part_keys or self.new_guard is None or not self.new_guard().targets:
             return {}
-        return await self._readers.read(part_keys.find_repeated, chunk, self._clock.now())
+        return await self._readers.read(part_keys.find_repeated, chunk, keys, self._clock.now())
 
     async def has_later(self, message: int, targets: Collection[str]) -> bool:
         """Whether one of these targets overwrites records, and has data that is newer than the message in this row."""

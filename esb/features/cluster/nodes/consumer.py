@@ -12,6 +12,8 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial
 
+from msgspec.structs import replace
+
 from esb.clock import Clock
 from esb.engine.delivery.flow_control import FlowControl
 from esb.engine.delivery.outbox_relay import PrefetchWindow, ReadyRows
@@ -363,6 +365,7 @@ class DeliveryConsumer:
         return self._sent_deliveries.settle(receipt)
 
     def _make_receipt(self, item: Settlement, delivery: WireDelivery) -> DeliveryReceipt:
+        rows = item.delivery.joined
         return DeliveryReceipt(
             row=delivery.row,
             uid=delivery.uid,
@@ -384,12 +387,15 @@ class DeliveryConsumer:
             response=item.response,
             left_rows=item.delivery.left_rows,
             deletion=item.delivery.deletion,
+            row_notes=item.delivery.row_notes,
+            part=replace(rows, order_keys=()) if rows and rows.stride else None,
             due=delivery.due,
         )
 
     def _repeat_outcome(self, delivery: StoredDelivery, receipt: DeliveryReceipt) -> Settlement:
         """Rebuilds the outcome of a delivery that was handled before from its receipt, to report it once more."""
         delivery.left_rows = receipt.left_rows
+        delivery.row_notes = receipt.row_notes
         delivery.deletion = receipt.deletion
         return Settlement(
             delivery=delivery,

@@ -209,6 +209,10 @@ class Membership:
         reasons = {self.name_of(node): self._releases.refusal_of(node) for node in self._list_alive()}
         return {name: reason for name, reason in reasons.items() if reason}
 
+    def has_older_nodes(self) -> bool:
+        """Whether a running node may have a release up to 1.0."""
+        return self._releases.may_be_older(self._list_alive())
+
     def _list_alive(self) -> set[str]:
         now = self._clock.now()
         return {item.id for item in self.member_list.members.values() if self.member_list.is_alive(item, now)}

@@ -14,12 +14,16 @@ class NodeReleases:
 
     def __init__(self) -> None:
         self._by_node: dict[str, str] = {}
+        self._stating: set[str] = set()
 
     def record_heartbeat(self, heartbeat: NodeHeartbeat, *, has_returned: bool) -> None:
         """Notes the stated release. A node that connects or was away may have been upgraded, and is asked again."""
         if heartbeat.release:
             self._by_node[heartbeat.node] = heartbeat.release
-        elif heartbeat.requests_news or has_returned:
+            self._stating.add(heartbeat.node)
+            return
+        self._stating.discard(heartbeat.node)
+        if heartbeat.requests_news or has_returned:
             self._by_node.pop(heartbeat.node, None)
 
     def record_replies(self, replies: Mapping[str, tuple[int, bytes]]) -> None:
@@ -30,6 +34,10 @@ class NodeReleases:
 
     def select_unknown(self, nodes: Iterable[str]) -> set[str]:
         return set(nodes) - self._by_node.keys()
+
+    def may_be_older(self, nodes: Iterable[str]) -> bool:
+        """Returns whether one of these nodes may run a release up to 1.0."""
+        return not self._stating.issuperset(nodes)
 
     def is_accepted(self, node: str) -> bool:
         """Returns whether the node is known to be new enough."""

@@ -66,13 +66,14 @@ class OutgoingFrame(Struct, eq=False):
     rows: list[StoredDelivery] = []
     heads: list[StoredDelivery] = []
     deliveries: list[WireDelivery] = []
+    _count: int = 0
     _size: int = 0
     _metadata_size: int = 0
 
     @property
     def is_full(self) -> bool:
         return (
-            len(self.rows) >= MAX_FRAME_DELIVERIES
+            self._count >= MAX_FRAME_DELIVERIES
             or self._size >= MAX_FRAME_BYTES
             or self._metadata_size >= MAX_METADATA_BYTES
         )
@@ -80,6 +81,7 @@ class OutgoingFrame(Struct, eq=False):
     def add(self, delivery: StoredDelivery, body: bytes) -> None:
         self.rows.append(delivery)
         self.deliveries.append(to_wire(delivery, body))
+        self._count += len(delivery.numbers)
         self._size += len(body)
         self._metadata_size += metadata_bytes(delivery)
 

@@ -8,6 +8,8 @@ import itertools
 import logging
 from collections.abc import Callable, Collection, Mapping, Sequence
 
+from msgspec.structs import replace
+
 from esb.clock import Clock
 from esb.config.specs.components import ReplySpec
 from esb.config.specs.targets import TargetSpec
@@ -161,11 +163,16 @@ class SentDeliveries:
     ) -> asyncio.Future[SettlementResult]:
         delivery.delivered_by = by
         delivery.left_rows = receipt.left_rows
+        delivery.row_notes = receipt.row_notes
         delivery.deletion = receipt.deletion
+        sent = delivery if receipt.part is None else replace(delivery, values=receipt.part.added_to(delivery.values))
+        if receipt.left_rows and receipt.part is None:  # of a release up to 1.0: its rows may be divided by now
+            sent = replace(delivery, left_rows=None)
+            receipt = replace(receipt, state="due", counts=False, maybe_sent=True)
         spec = self.targets.get(delivery.target)
         is_unsure = receipt.state == "due" and receipt.maybe_sent and receipt.note not in QUESTION_NOTES
         settlement = Settlement(
-            delivery=delivery,
+            delivery=sent,
             state=receipt.state,
             due=self._clock.now() + receipt.after if receipt.state == "due" else None,
             reason=receipt.reason,

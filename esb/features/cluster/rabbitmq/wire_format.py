@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from esb.engine.store.records import AttemptRecord, DeliveryState, MessageOrigin, ShadowAnswer, StoredDelivery
 from esb.errors import DecodeError
 from esb.message.causes import Cause, derive_facts, received_cause
+from esb.message.csv.joined_rows import DeliveryRows
 
 VERSION = 1
 DELIVERIES = "application/vnd.esb.deliveries+msgpack"
@@ -97,6 +98,9 @@ class DeliveryReceipt(Struct, frozen=True, array_like=True):
     """None from an older node, whose facts are only in its texts."""
     left_rows: Mapping[int, bool] | None = None
     deletion: tuple[int, Sequence[bytes]] | None = None
+    row_notes: Sequence[str] = ()
+    part: DeliveryRows | None = None
+    """The rows that were sent, for a part of many rows. Its origin may have divided it meanwhile."""
 
     @property
     def cause(self) -> Cause:

@@ -34,7 +34,8 @@ def mark_forwarded(transaction: Transaction, holder: str, rows: Sequence[StoredD
     """Records that the broker has confirmed these deliveries. A delivery that has ended meanwhile, or came back without
     an attempt and has another due time, is left as it is.
     """
-    transaction.db.executemany(_FORWARD, [(holder, row.row, row.attempts, row.due) for row in rows])
+    sent = [(holder, number, row.attempts, row.due) for row in rows for number in row.numbers]
+    transaction.db.executemany(_FORWARD, sent)
 
 
 def has_forwarded(db: sqlite3.Connection, target: str, holder: str) -> bool:

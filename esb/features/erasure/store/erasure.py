@@ -25,6 +25,8 @@ from esb.engine.store.outbox.facts import IS_REQUEST, is_at_step
 from esb.engine.store.outbox.rows import HELD_STATES, MAYBE_SENT_NOTE, pack, unpack_keys, unpack_values
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.outbox.value_indexing import erase_key_parts, erase_values
+from esb.engine.store.parts.registry import rows_of
+from esb.engine.store.sqlite.selects import select_value
 from esb.engine.store.staged import inherited
 from esb.errors import EsbError
 from esb.features.erasure.store import batch_responses, holds, mentions, traces
@@ -47,6 +49,7 @@ _IN = "(SELECT value FROM json_each(:ids))"
 _UNENDED: Final = (*WAITING_STATES, "dead")
 _DELIVERIES = f"""SELECT d.id, d.target, d.state, d.size, d.line, d.order_key, m.accepted_at,
 d.attempts > 0 OR d.maybe_sent FROM message m CROSS JOIN delivery d ON d.message = m.id WHERE m.id IN {_IN}"""
+_ROWS_OF_DELIVERY = f"SELECT {rows_of('d.message')} FROM delivery d WHERE id = ?"
 _DROP = f"""UPDATE delivery SET state = 'dropped', due = NULL, error = '{ERASED}', fingerprint = NULL, line = NULL,
 cause = '', ended_at = ? WHERE id = ?"""
 _BLANK_DELIVERIES = f"""UPDATE delivery SET params = NULL, order_key = NULL, fingerprint = NULL, batch = '',
@@ -426,7 +429,8 @@ def _end_deliveries(transaction: Transaction, messages: Sequence[int]) -> None:
         if state in _UNENDED:
             db.execute(_DROP, (transaction.now, row))
             forwarded += [row] if state == "forwarded" else []
-            transaction.entries.change_state(target, accepted_at, size, state, "dropped")
+            rows = select_value(db, _ROWS_OF_DELIVERY, (row,))
+            transaction.entries.change_state(target, accepted_at, size, state, "dropped", rows)
         if line is not None:
             lines[target, key] = None
     db.execute(f"UPDATE delivery SET line = NULL WHERE message IN {_IN} AND line IS NOT NULL", given)
@@ -442,13 +446,12 @@ def _end_message(transaction: Transaction, member: RelatedMessage) -> None:
     """Removes the content from the row of an erased message. One that is open or held ends as dropped."""
     state = member.state
     if state == "open" or state in HELD_STATES:
-        (accepted_at,) = transaction.db.execute(
-            "SELECT accepted_at FROM message WHERE id = ?", (member.row,)
-        ).fetchone()
+        query = f"SELECT accepted_at, {rows_of('m.id')} FROM message m WHERE id = ?"
+        accepted_at, rows = transaction.db.execute(query, (member.row,)).fetchone()
         if state != "open":
-            transaction.entries.add_message(member.route, accepted_at, state, -1)
+            transaction.entries.add_message(member.route, accepted_at, state, -rows)
         state = "dropped"
-        transaction.entries.add_message(member.route, accepted_at, state)
+        transaction.entries.add_message(member.route, accepted_at, state, rows)
         if member.made != "source":
             transaction.reply_notices.append((member.row, None, ""))
     inherited.copy_to_parts(transaction.db, member.row, "headers", "source")

@@ -18,6 +18,7 @@ from esb.admin.store import message_queries
 from esb.engine.store.evidence import BATCH_FIELD, EVIDENCE_KEY
 from esb.engine.store.journeys import delivery_id
 from esb.engine.store.outbox.rows import HELD_STATES, unpack_keys, unpack_values
+from esb.engine.store.parts.registry import require_alone
 from esb.engine.store.records import BusinessKeys
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.body_files import BodyFiles
@@ -163,19 +164,6 @@ class FamilySearch:
         for rows, is_own in ((own, True), (shared, False)):
             for member in (member for row in rows for member in self._read("WHERE m.id = ?", row)):
                 self._add(member, is_own=is_own)
-                self._add_left_rows(member)
-
-    def _add_left_rows(self, part: RelatedMessage) -> None:
-        """Adds the person's rows that were moved out of a part of a split message since an earlier search.
-
-        A row that a target has refused becomes a message beside its part.
-        """
-        if (rows := self._rows_of(part)) is None:
-            return
-        query = f"{_MEMBER} WHERE m.parent = ? AND m.part BETWEEN ? AND ? AND m.id > ?"
-        for row in self._select(query, part.parent, rows.index_steps[0], sum(rows.index_steps), part.row):
-            if self._has_value(row) or self._names_value(row):
-                self._add(row, is_own=row.values is not None)
 
     def follow(self, link: str) -> None:
         """Adds the messages that a reference `KIND:UID`, as from the search in another store, leads to. Unknown kinds
@@ -209,6 +197,7 @@ class FamilySearch:
                 self._add_origins(self._upward.pop())
             else:
                 self._add_successors(self._downward.pop())
+        require_alone(self._db, [*self._family.own, *self._family.shared])
         return self._family
 
     def _add(self, member: RelatedMessage, *, is_own: bool) -> None:

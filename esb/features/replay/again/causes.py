@@ -250,7 +250,7 @@ def _list_refreshed(config: Config, family: Family) -> list[str]:
     """The SQL lookups that have newer rows than the messages of a family have used."""
     if not read_row_times(config):
         return []
-    members = (*family.origins, *family.head.with_children(), *family.single_rows)
+    members = (*family.origins, *family.head.with_children())
     used = join_times(decisions_to_show(member.message.trace).lookups for member in members)
     return sorted(list_refreshed(config, used))
 

@@ -119,11 +119,11 @@ async def test_a_row_that_another_node_cannot_write_leaves_its_part_r23(
     database = sqlite_file(tmp_path / "erp.db")
     database.run("CREATE TABLE stock (n INTEGER CHECK (n > 0))")
     text = PLAIN.replace('memory = "erp"', f'sql = "{database.url}"\ntable = "stock"')
-    text = text.replace('read = "json"', 'read = "csv" }}, {{ split = "rows", size = 10 }}, {{ write = "json"')
+    text = text.replace('read = "json"', 'read = "csv" }}, {{ split = "rows", size = 3 }}, {{ write = "json"')
     async with pair(tmp_path, cluster, text) as (one, _):
         origin = one.bus.cluster.node
         receipts = cluster.queues[origin.topology.receipt_queue(one.bus.store.node)]
-        await until(lambda: receipts.consumers)
+        await until(lambda: receipts.consumers and not origin.membership.has_older_nodes())
         handler = receipts.consumers.pop() if is_receipt_lost else None
         await one.send("n\n1\n-2\n3\n")
         if handler is not None:
@@ -134,7 +134,7 @@ async def test_a_row_that_another_node_cannot_write_leaves_its_part_r23(
             receipts.consumers.append(handler)
             assert await origin.sent_deliveries.reclaim(["erp"]) == 1
         (dead,) = await until(lambda: held_items.found(one.bus.store, "dead"))
-        assert "line 3: the database refuses the row" in dead.reason
+        assert "the database refuses the row" in dead.reason
         assert await one.unsettled() == 1
         assert await one.balanced()
     assert database.run("SELECT n FROM stock ORDER BY n") == ["1", "3"]

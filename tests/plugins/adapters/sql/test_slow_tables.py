@@ -14,7 +14,6 @@ from esb_plugins.adapters.sql.target import RowTarget
 from esb_plugins.adapters.sql.transaction_size import TransactionSize
 from support.amqp_bus import running
 from support.servers.databases import PASSWORD, by_psqlodbc, mariadb_server, postgresql_server, sqlite_file
-from support.small_configs import lint_messages
 from support.sql_targets import delivery, opened
 from support.waiting import be_slow, until
 
@@ -317,11 +316,3 @@ async def test_the_size_of_one_route_lets_no_other_route_share_transactions(db):
         await asyncio.gather(*(bus.send("single", json.dumps({"n": n})) for n in range(10, 40)))
         await bus.settled()
     assert db.run("SELECT count(DISTINCT xmin::text) FROM t GROUP BY n < 10 ORDER BY 1") == ["1", "30"]
-
-
-@pytest.mark.quick
-@pytest.mark.parametrize(("keys", "size"), [("", ""), *WAYS.values(), ("concurrency = 8", "")])
-def test_the_check_points_a_split_without_a_choice_to_id_column(keys, size):
-    found = [line for line in lint_messages(config("sqlite:shop.db", keys, size), password="") if "W994" in line]
-    assert ["id_column" in line for line in found] == ([] if keys or size else [True])
-    assert all("add a text column with a unique index" in line for line in found)
