@@ -88,19 +88,25 @@ class Product:
     """Further jobs, which it does only if `--product` names it."""
 
 
-def esb(python: str = sys.executable) -> Product:
-    """This bus; its tables are in routes/ with the usual ports, which are exchanged for free ones."""
+def esb(python: str = sys.executable, routes: Path = HERE / "routes") -> Product:
+    """This bus; its tables are in `routes` with the usual ports, which are exchanged for free ones."""
 
     def command(job: str, place: Place) -> list[str]:
-        text = (HERE / "routes" / f"{job}.toml").read_text()
+        text = (routes / f"{job}.toml").read_text()
         (place.folder / "routes.toml").write_text(with_addresses(text, place))
         if "include = " in text:
-            shutil.copytree(HERE / "routes" / "documents", place.folder, dirs_exist_ok=True)
+            shutil.copytree(routes / "documents", place.folder, dirs_exist_ok=True)
         if job == TABLE_ROUTING.name:
             write_targets_for_esb(place.folder)
         return [str(Path(python).parent / "esb"), "run"]
 
     return Product("esb", "its outbox", "", command, is_ours=True, table_elements=[ID_COLUMN])
+
+
+def esb_of_checkout(checkout: Path) -> Product:
+    """The esb of another checkout, with the configurations of its own benchmarks: it may not read those of this one."""
+    other = esb(str(checkout / ".venv" / "bin" / "python"), checkout / "benchmarks" / "peers" / "routes")
+    return replace(other, name=f"esb of {checkout.name}", is_ours=False)
 
 
 def write_targets_for_esb(folder: Path) -> None:

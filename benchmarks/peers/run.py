@@ -1,7 +1,7 @@
 """The same jobs on esb, Apache Camel, Bento and FastStream, in turn, and tables of what each did.
 
     python benchmarks/peers/run.py [--runs 3] [--kills 1] [--only from_queue] [--product esb] [--no-slow]
-                                   [--bento PROGRAM] [--faststream PYTHON] [--stores FOLDER]
+                                   [--bento PROGRAM] [--faststream PYTHON] [--stores FOLDER] [--against CHECKOUT]
 
 Products that are not installed are named and left out. Each run starts with an empty RabbitMQ, Kafka or PostgreSQL of
 the benchmark's own; the outputs of all are held against the same expectation."""
@@ -24,7 +24,7 @@ sys.path[:0] = [str(path) for path in (HERE.parent, ROOT / "tests")]
 
 from jobs import JOBS, Job  # noqa: E402
 from judge import Verdict  # noqa: E402
-from products import Product, found  # noqa: E402
+from products import Product, esb_of_checkout, found  # noqa: E402
 from sql_tables import running_postgres  # noqa: E402
 from support.servers.kafka import running_kafka  # noqa: E402
 from support.servers.rabbit import rabbit  # noqa: E402
@@ -80,6 +80,8 @@ async def main(given: argparse.Namespace, stores: Path) -> None:
     if unknown := set(given.product) - {product.name for product in products}:
         raise SystemExit(f"no such product: {', '.join(unknown)}; there are: {'; '.join(p.name for p in products)}")
     products = [product for product in products if product.name in given.product or not given.product]
+    if given.against:
+        products.append(esb_of_checkout(given.against))
     for product in products:
         if product.missing:
             print(f"{product.name} is left out: {product.missing} is not installed", file=sys.stderr)
@@ -111,6 +113,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--bento", default="", help="the program")
     parser.add_argument("--faststream", default="", help="the Python that has it")
     parser.add_argument("--folder", help="where the products keep what they keep; a disk, not memory")
+    parser.add_argument("--against", type=lambda text: Path(text).absolute(), help="another checkout of esb")
     given = parser.parse_args()
     named = {"PEERS_BENTO": given.bento, "PEERS_FASTSTREAM": given.faststream}
     given.environment = {**os.environ, **{name: value for name, value in named.items() if value}}

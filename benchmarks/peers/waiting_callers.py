@@ -33,7 +33,7 @@ sys.path[:0] = [str(path) for path in (HERE.parent, HERE.parents[1] / "tests")]
 from callers import median_and_p99, response_times  # noqa: E402
 from lookup import ROWS, TABLE  # noqa: E402
 from process_usage import cpu_seconds, peak_memory  # noqa: E402
-from products import NO_CLOUD, Place, Product, esb, esb_counting, with_addresses  # noqa: E402
+from products import NO_CLOUD, Place, Product, esb, esb_counting, esb_of_checkout  # noqa: E402
 from sink import free_port, nginx  # noqa: E402
 from support.servers.databases import postgresql_server  # noqa: E402
 from support.waiting import connect_when_open  # noqa: E402
@@ -61,17 +61,6 @@ def list_products(job: str, bento: str, against: Path | None) -> list[Product]:
     peer = Product("Bento", "", "", lambda job, place: [bento, "-c", str(HERE / "bento" / f"{job}.yaml")])
     direct = Product("the same without enrich", "", "", lambda _, place: esb_counting().command("lookup_direct", place))
     return [plain, esb_counting(), *([direct] if job == "lookup" else []), esb(), *([peer] if bento else [])]
-
-
-def esb_of_checkout(checkout: Path) -> Product:
-    """The esb of another checkout, with the configurations of its own benchmarks: it may not read those of this one."""
-
-    def command(job: str, place: Place) -> list[str]:
-        text = (checkout / "benchmarks" / "peers" / "routes" / f"{job}.toml").read_text()
-        (place.folder / "routes.toml").write_text(with_addresses(text, place))
-        return [str(checkout / ".venv" / "bin" / "esb"), "run"]
-
-    return Product(f"esb of {checkout.name}", "", "", command)
 
 
 async def measure(job: str, port: int, pid: int, seconds: float) -> Figures:
