@@ -136,6 +136,7 @@ def _finish_copy(copy: Path, at: float) -> Restored:
         if finding := open_checks.check_integrity(db):
             raise StoreCorrupt(f"the backup is damaged: {finding}. Use an earlier one")
         restored_copy.mark_copy(db, at)
+        migrations.add_stand_ins(db)
         found = restored_copy.read_copy_mark(db)
         assert found is not None
         balanced = accounting.check_accounting_now(db).balanced

@@ -74,7 +74,8 @@ def read_copy_mark(db: sqlite3.Connection) -> CopyMark | None:
     waiting = f"SELECT {count_rows_of('d.message')} FROM delivery d WHERE state IN ('due', 'forwarded')"
     deliveries = db.execute(waiting).fetchone()[0]
     messages = db.execute("SELECT count(*) FROM message WHERE stage <> ''").fetchone()[0]
-    return CopyMark(found, deliveries, messages, _count_counters(db))
+    counters = db.execute("SELECT count(*) FROM counter").fetchone()[0]
+    return CopyMark(found, deliveries, messages, counters)
 
 
 def read_restore_pauses(db: sqlite3.Connection) -> list[StoredPause]:
@@ -82,12 +83,6 @@ def read_restore_pauses(db: sqlite3.Connection) -> list[StoredPause]:
     mark = read_copy_mark(db)
     pauses = [pause for pause in read_pauses(db) if pause.by == RESTORE_ACTOR]
     return [replace(pause, scope=_BUS, reason=str(mark)) if pause.scope == _COPY else pause for pause in pauses]
-
-
-def _count_counters(db: sqlite3.Connection) -> int:
-    """Returns the number of counters, or 0 for the backup of an older esb, which has no such table."""
-    is_current = db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'counter'").fetchone() is not None
-    return int(db.execute("SELECT count(*) FROM counter").fetchone()[0]) if is_current else 0
 
 
 def save_file_numbers(folder: Path) -> None:

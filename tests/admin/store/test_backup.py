@@ -6,6 +6,7 @@ import hashlib
 from pathlib import Path
 
 import pytest
+from support.order_bus import rewrite_in_version
 from support.store_builders import NOW, accept, body_of, check_books, opened, rows_of, settle
 
 from esb.admin.store import message_queries
@@ -165,3 +166,11 @@ async def test_parts_that_are_not_made_yet_are_reported_beside_the_deliveries(tm
         await back_up_open(store, tmp_path / "copy")
     made = restore(tmp_path / "copy", tmp_path / "new", LATER)
     assert "1 deliveries wait and may be repeated, and 1 messages are not planned completely" in str(made.copied)
+
+
+@pytest.mark.parametrize("version", [11, 22, 24])
+async def test_the_backup_of_an_earlier_release_is_restored(tmp_path: Path, version: int) -> None:
+    await backed_up(tmp_path / "var", tmp_path / "copy")
+    rewrite_in_version(tmp_path / "copy" / "esb.db", version)
+    made = restore(tmp_path / "copy", tmp_path / "new", LATER)
+    assert (made.copied.deliveries, made.balanced) == (2, True)
