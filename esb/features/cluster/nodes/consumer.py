@@ -271,7 +271,7 @@ class DeliveryConsumer:
             receipt = self._receipts.find(content.node, item)
             if receipt is not None:
                 known_receipts[item.row] = receipt
-                state = state or receipt.state
+                state = state or _state_for_order(receipt.state, receipt.left_rows)
             if state is None:
                 states.append(local_states.get(item.row, "open"))
             else:
@@ -345,10 +345,11 @@ class DeliveryConsumer:
         entry = self._frames.get(row.row)
         if entry is None:
             return settled_future("open")  # the frame was dropped: the broker sends it again
-        self._frames.set_outcome(row.row, item.state)
+        state = _state_for_order(item.state, row.left_rows)
+        self._frames.set_outcome(row.row, state)
         future = self._write_outcome(entry, item)
         future.add_done_callback(lambda done: self._on_settled(item, entry, done))
-        if row.order_key is not None and not self._unblocks_key(item.state):
+        if row.order_key is not None and not self._unblocks_key(state):
             self._return_waiting(row.order_key, entry[0].node)
         return future
 
@@ -458,6 +459,13 @@ class DeliveryConsumer:
 
     def end(self, slots: Iterable[int]) -> None:
         self._store.inflight.leave_all(slots)
+
+
+def _state_for_order(state: DeliveryState, left_rows: Mapping[int, bool] | None) -> DeliveryState:
+    """Returns the state that an outcome has for the later deliveries of its order key. The rows that have left a part
+    are due again, and must not be overtaken.
+    """
+    return "due" if left_rows else state
 
 
 def split_blocked(

@@ -25,6 +25,8 @@ from esb.engine.store.outbox.home_records import Departure, HomeClaim, read_clai
 from esb.engine.store.outbox.newer_values import NewerValues
 from esb.engine.store.outbox.other_values import HOME_MOVED
 from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.parts.dividing import UNDIVIDABLE, divide
+from esb.engine.store.parts.registry import find_of_deliveries
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.selects import select_value
 from esb.engine.store.staged.step_requests import last_message_row
@@ -191,9 +193,10 @@ class Homes:
             return set()
         unasked = [row.row for row in rows if not _is_resent_since(row, departure.at)]
         if left := set(await self._store.query(NewerValues(self._running.config).find_left_behind, unasked)):
-            await self._store.write(partial(_hold_back, rows=left))
+            numbers = {number for row in rows if row.row in left for number in row.numbers}
+            await self._store.write(partial(_hold_back, rows=numbers))
             shown = self._running.config.names.in_text(resource)
-            log.warning("%s: %d deliveries are held as dead letters: %s", shown, len(left), HOME_MOVED)
+            log.warning("%s: %d deliveries are held as dead letters: %s", shown, len(numbers), HOME_MOVED)
         return left
 
     async def _read_own_stores(self) -> None:
@@ -360,6 +363,9 @@ def _is_resent_since(delivery: StoredDelivery, at: float) -> bool:
 
 
 def _hold_back(transaction: Transaction, rows: set[int]) -> None:
+    for part in find_of_deliveries(transaction.db, rows):
+        with suppress(*UNDIVIDABLE):
+            divide(transaction, part)
     for row in sorted(rows):
         if select_value(transaction.db, "SELECT state FROM delivery WHERE id = ?", (row,)) == "due":
             transitions.hold_back(transaction, row, f"outdated: it may overwrite a newer value: {HOME_MOVED}")

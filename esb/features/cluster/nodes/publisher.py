@@ -238,6 +238,10 @@ class Publisher:
         for row in rows:
             if not self._window.contains(row):
                 continue
+            if self._store.is_divided(row):
+                self._window.release(row)
+                self._window.refresh()
+                continue
             if row.row in self._store.erased_deliveries:
                 self._window.release(row)
                 continue

@@ -11,10 +11,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from esb_plugins.adapters.sql.target import TableTarget
 from msgspec.structs import replace
 from support import held_items
 from support.memory_broker import Cluster
-from support.nodes import PLAIN, Node, node
+from support.nodes import PLAIN, Node, controlled, node
 from support.servers.databases import sqlite_file
 from support.waiting import until
 
@@ -24,7 +25,8 @@ from esb.engine.store.records import Settlement, SettlementResult
 from esb.engine.store.restored_copy import save_file_numbers
 from esb.engine.store.staged import topic_events
 from esb.engine.store.store import Store
-from esb.errors import Rejected, StoreError, StoreFull
+from esb.errors import Rejected, StoreError, StoreFull, Unavailable
+from esb.features.cluster.nodes.homes import Homes
 from esb.features.cluster.rabbitmq.interfaces import ReceivedFrame, Unconfirmed
 from esb.features.cluster.rabbitmq.wire_format import (
     DeliveryReceipt,
@@ -138,6 +140,64 @@ async def test_a_row_that_another_node_cannot_write_leaves_its_part_r23(
         assert await one.unsettled() == 1
         assert await one.balanced()
     assert database.run("SELECT n FROM stock ORDER BY n") == ["1", "3"]
+
+
+def stock_config(database: Any) -> str:
+    text = PLAIN.replace('memory = "erp"', f'sql = "{database.url}"\ntable = "stock"\nupsert = "sku"')
+    return text.replace('read = "json"', 'read = "csv" }}, {{ split = "rows", size = 2 }}, {{ write = "json"')
+
+
+@pytest.mark.slow
+async def test_a_row_that_has_left_its_part_at_another_node_stays_before_newer_values_r23(
+    cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    deliver = TableTarget.deliver_pipelined
+
+    async def fail_second_row(target: TableTarget, deliveries: Any, results: dict[int, Any]) -> None:
+        monkeypatch.setattr(TableTarget, "deliver_pipelined", deliver)
+        await deliver(target, {0: deliveries[0]}, results)
+        results[1] = Unavailable("the row is locked")
+
+    monkeypatch.setattr("support.nodes.with_doubles", lambda config, doubles: config)
+    monkeypatch.setattr(TableTarget, "deliver_pipelined", fail_second_row)
+    database = sqlite_file(tmp_path / "erp.db")
+    database.run("CREATE TABLE stock (sku TEXT PRIMARY KEY, n INTEGER)")
+    async with AsyncExitStack() as stack:
+        one, _ = [await stack.enter_async_context(node(tmp_path, URL, stock_config(database), "g", n)) for n in "ab"]
+        await until(lambda: not one.bus.cluster.node.membership.has_older_nodes())
+        await one.send("sku,n\nA,1\nB,1\nA,2\nB,2\n")
+        await until(lambda: database.run("SELECT n FROM stock"))
+        await until(lambda: _is_settled(one))
+        assert await one.balanced()
+    assert database.run("SELECT n FROM stock") == ["2", "2"]
+
+
+@pytest.mark.slow
+async def test_a_row_that_is_erased_before_its_part_is_published_is_not_sent(
+    cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    hold_left_behind = Homes.hold_left_behind
+
+    async def erase_first_row(homes: Homes, rows: Any) -> set[int]:
+        monkeypatch.setattr(Homes, "hold_left_behind", hold_left_behind)
+        await one.ask("/subject/erase", subject="sku=A", actor="ada", reason="a test")
+        await until(lambda: not window.reading)
+        return set()
+
+    monkeypatch.setattr("support.nodes.with_doubles", lambda config, doubles: config)
+    monkeypatch.setattr(Homes, "hold_left_behind", erase_first_row)
+    database = sqlite_file(tmp_path / "erp.db")
+    database.run("CREATE TABLE stock (sku TEXT PRIMARY KEY, n INTEGER)")
+    text = stock_config(database).replace("size = 2", 'size = 2, keys = {{ sku = "{{body.sku}}" }}')
+    async with controlled(tmp_path, URL, text, "g") as one:
+        window = one.bus.outbound.relay.windows["erp"]
+        await one.send("sku,n\nA,1\nB,1\n")
+        await until(lambda: database.run("SELECT n FROM stock"))
+    assert database.run("SELECT sku FROM stock") == ["B"]
+
+
+async def _is_settled(one: Node) -> bool:
+    return not await one.unsettled()
 
 
 async def test_a_frame_that_comes_while_the_store_cannot_be_read_is_delivered_afterwards_r23(
