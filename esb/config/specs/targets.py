@@ -134,9 +134,9 @@ class TargetSpec(ComponentSpec, frozen=True, kw_only=True):
             return False
         if self.order_by is None:
             return self.overwrites is None or self.when_stuck == "skip"
-        # The later rows of a part are written before a refused row could stop them.
-        may_pass_refused = self.component.heads is not None or self.when_stuck == "skip"
-        return self.order_by == "all" and may_pass_refused and "broker" not in self.traits
+        # A table writes the later rows of a part before a refused row could block them. An appended file stops there.
+        can_block = self.component.heads is not None and self.when_stuck == "block"
+        return self.order_by == "all" and (can_block or self.when_stuck == "skip") and "broker" not in self.traits
 
     @property
     def question_wait(self) -> Duration:

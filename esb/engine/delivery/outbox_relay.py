@@ -232,6 +232,10 @@ class PrefetchWindow:
             self._remove((number,))
         self.refresh()
 
+    def with_rows_of_parts(self, numbers: Iterable[int]) -> list[int]:
+        """Returns these numbers of rows in memory, and for a part the numbers of all its rows."""
+        return [row for number in numbers for row in self._parts.get(number, (number,))]
+
     def has_room_for(self, rows: Sequence[StoredDelivery]) -> bool:
         """Whether `enqueue` would add all of these rows, whose bodies are in memory."""
         size = self._total_bytes + sum([row.size for row in rows])

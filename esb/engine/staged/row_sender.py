@@ -15,9 +15,10 @@ from msgspec.structs import replace
 from esb.engine.delivery.connection import TargetConnection
 from esb.engine.delivery.delivery_builder import DeliveryBuilder, older_row_id
 from esb.engine.delivery.sender import Result, Sender
-from esb.engine.store.body_rows import BodyRows
+from esb.engine.store.parts.registry import read_rows
 from esb.engine.store.records import StoredDelivery
-from esb.errors import DeliveryError, MaybeSent, Rejected, Unavailable
+from esb.engine.store.store import Store
+from esb.errors import DeliveryError, MaybeSent, Rejected, StoreError, Unavailable
 from esb.message.csv.flat_rows import FlatRows
 from esb.message.csv.joined_rows import DeliveryRows
 from esb.message.delivery_marks import AMONG_GOOD_KEY, ROWS_KEY
@@ -35,11 +36,15 @@ FAILURE_LIFETIME_S: Final = 5.0
 
 class RowDeliveries(Mapping[int, Delivery]):
     """The delivery of each row of a part, by its position. They are made on demand, since a table needs only the `part`
-    with its `ids` and its `trees`, or else its `bodies`."""
+    with its `ids` and its `trees`, or else its `bodies`.
+
+    An ordered part has a `sequence`. Its target may stop at a refused row, and give the later rows no result.
+    """
 
     def __init__(self, stored: StoredDelivery, part: Delivery, rows: DeliveryRows, trees: FlatRows | None) -> None:
         assert rows.layout is not None
         self.part = part
+        self.sequence = None if stored.order_key is None else part.id
         self._stored = stored
         self._positions = rows.sent_positions()
         self._rows = rows
@@ -116,13 +121,12 @@ class RowSender:
     new attempt, so that its history has the attempts that were made.
     """
 
-    def __init__(
-        self, sender: Sender, connection: TargetConnection, builder: DeliveryBuilder, bodies: BodyRows
-    ) -> None:
+    def __init__(self, sender: Sender, connection: TargetConnection, builder: DeliveryBuilder, store: Store) -> None:
         self._sender = sender
         self._connection = connection
         self._builder = builder
-        self._bodies = bodies
+        self._store = store
+        self._bodies = store.body_rows
         self._reading = asyncio.Lock()
         self.failures: dict[str, RowFailure] = {}
         """By the id of the delivery."""
@@ -139,9 +143,15 @@ class RowSender:
 
         A part of which the target has taken nothing fails as a whole, unless each row was refused.
         """
-        deliveries = await self._build(part, rows)
+        try:
+            deliveries = await self._build(part, rows)
+        except StoreError:
+            if part.content is not None or not await self._is_divided(part):
+                raise
+            part.left_rows = dict.fromkeys(rows.sent_positions(), False)
+            return Receipt()
         results = await self._try_all(part, deliveries, task)
-        errors = {at: results[at] for at in deliveries if isinstance(results[at], Exception)}
+        errors = {at: results[at] for at in deliveries if isinstance(results.get(at), Exception)}
         others = {at: error for at, error in errors.items() if not isinstance(error, Rejected)}
         if others and len(errors) == len(deliveries):
             gravest = max(others, key=lambda at: _may_have_arrived(others[at]))
@@ -149,8 +159,14 @@ class RowSender:
             deliveries.clear()  # the error keeps this frame until the garbage collector runs
             raise others[gravest]
         self._remember(deliveries, errors)
-        part.left_rows = {at: _may_have_arrived(error) for at, error in errors.items()}
+        untried = dict.fromkeys(deliveries.keys() - results.keys(), False)
+        part.left_rows = untried | {at: _may_have_arrived(error) for at, error in errors.items()}
         return _note_receipts(part, deliveries, results)
+
+    async def _is_divided(self, part: StoredDelivery) -> bool:
+        """Whether a part of this store was divided after its attempt began, which has deleted its body."""
+        counted_rows = await self._store.read(read_rows, part.message)
+        return counted_rows != len(part.numbers)
 
     async def _build(self, part: StoredDelivery, rows: DeliveryRows) -> RowDeliveries:
         kept, trees = self._bodies.kept.take(part.body_file or part.content)

@@ -16,12 +16,14 @@ from esb.config.specs.components import StepSpec
 from esb.engine.routing.component_services import BusServices
 from esb.engine.store.journeys import Journey, read_journey
 from esb.engine.store.outbox.engine_queries import body_sha256
+from esb.engine.store.outbox.rows import read_params
 from esb.engine.store.reader import open_reader
 from esb.engine.store.records import SentRecord
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.body_files import BodyFiles
 from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import DecodeError, MessageError
+from esb.message.csv.joined_rows import DeliveryRows, read_part_rows
 from esb.message.delivery_marks import source_fields
 from esb.message.message import Decoded
 from esb.plugin.codecs import Codec
@@ -30,12 +32,9 @@ from esb.redaction import is_login_header
 from esb.testing.recordings.anonymizer import Anonymizer
 from esb.testing.recordings.folder import Recorded
 
-StoredBody = tuple[bytes | None, str | None]
-"""The bytes of a body, or its file."""
-
 _RECEIVED = "SELECT uid FROM message WHERE route = ? AND made = 'source' AND +accepted_at >= ? ORDER BY id DESC LIMIT ?"
-_SENT = f"""SELECT s.record, d.state = 'dead', {body_table.content()}, {body_table.content("o")} FROM sent s
-JOIN delivery d ON d.id = s.delivery LEFT JOIN body b ON b.id = s.body
+_SENT = f"""SELECT s.record, d.state = 'dead', {body_table.content()}, {body_table.content("o")},
+d.params, m.trace FROM sent s JOIN delivery d ON d.id = s.delivery LEFT JOIN body b ON b.id = s.body
 LEFT JOIN message m ON m.id = d.message LEFT JOIN body o ON o.id = m.body AND o.id <> coalesce(s.body, -1)
 WHERE d.target = ? AND d.state IN ('delivered', 'dead') AND d.ended_at >= ?
 ORDER BY s.delivery DESC LIMIT ?"""
@@ -60,23 +59,6 @@ def read_received(db: sqlite3.Connection, route: str, since: float, limit: int) 
     """The messages from the sources of a route, the oldest first."""
     uids = db.execute(_RECEIVED, (route, since, limit)).fetchall()
     return [found for (uid,) in reversed(uids) if (found := read_journey(db, uid)) is not None]
-
-
-def read_sent(
-    db: sqlite3.Connection, target: str, since: float, limit: int
-) -> list[tuple[SentRecord, bool, StoredBody, StoredBody]]:
-    """The last attempts of ended deliveries, the oldest first: the record, whether the delivery is dead, its body, and
-    the body of its message where that differs. A delivery that died without an answer is left out."""
-    rows = reversed(db.execute(_SENT, (target, since, limit)).fetchall())
-    found = [
-        (msgspec.msgpack.decode(record, type=SentRecord), bool(dead), (data, file), (origin, origin_file))
-        for record, dead, data, file, origin, origin_file in rows
-    ]
-    return [
-        (record, dead, body, origin)
-        for record, dead, body, origin in found
-        if not dead or record.status or record.answer
-    ]
 
 
 def read_traffic(data: Path, kind: str, name: str, since: float, limit: int) -> list[Recorded]:
@@ -110,8 +92,15 @@ def _read_received(
 def _read_sent(
     db: sqlite3.Connection, bodies: BodyFiles, target: str, since: float, limit: int
 ) -> list[tuple[float, Recorded]]:
+    """Reads the last attempts of ended deliveries, the oldest first, and one for each row of a part. A delivery that
+    died without an answer is left out.
+    """
     found = []
-    for record, is_dead, (data, file), (origin, origin_file) in read_sent(db, target, since, limit):
+    rows = db.execute(_SENT, (target, since, limit)).fetchall()
+    for packed, is_dead, data, file, origin, origin_file, params, trace in reversed(rows):
+        record = msgspec.msgpack.decode(packed, type=SentRecord)
+        if is_dead and not (record.status or record.answer):
+            continue
         body = b"" if record.size is None else bodies.read(file, body_sha256(db, file)) if file else data
         if body is None or record.batch or record.answer_size > len(record.answer):
             continue
@@ -119,11 +108,22 @@ def _read_sent(
         path = url._replace(scheme="", netloc="").geturl() if url.scheme in ("http", "https") else ""
         status = record.status or (422 if is_dead else 200)
         recorded = Recorded(
-            body=body, media_type=record.media, path=path, rejected=is_dead, status=status, answer=record.answer
+            body=body, media_type=record.media, path=path, rejected=bool(is_dead), status=status, answer=record.answer
         )
         origin = bodies.read(origin_file, body_sha256(db, origin_file)) if origin_file else origin
-        found.append((record.at, replace(recorded, origin=origin or b"")))
+        found += [(record.at, row) for row in _divide(replace(recorded, origin=origin or b""), params, trace)]
     return found
+
+
+def _divide(sent: Recorded, params: bytes | None, trace: bytes | None) -> list[Recorded]:
+    """Returns the rows of a part of many rows, or else the delivery as it is."""
+    sent_rows = DeliveryRows.of(read_params(params).values)
+    own_rows = read_part_rows(trace)
+    if sent_rows is None or sent_rows.layout is None or own_rows is None or not sent.body:
+        return [sent]
+    bodies = sent_rows.layout.divide(sent.body)
+    origins = own_rows.layout.divide(sent.origin) if sent.origin else [b""] * len(bodies)
+    return [replace(sent, body=bodies[at], origin=origins[at]) for at in sent_rows.sent_positions()]
 
 
 def _query_fields(path: str) -> list[dict[str, str]]:

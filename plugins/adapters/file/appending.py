@@ -31,10 +31,14 @@ _MAX_ROLL_SUFFIX_BYTES: Final = 40
 
 
 class Waiting(Struct):
-    """A delivery whose lines wait to be appended to a file, and afterwards its result."""
+    """A delivery whose lines wait to be appended to a file, and afterwards its result.
+
+    Deliveries with the same `sequence` must arrive in their order, so those behind a refused one get no result.
+    """
 
     delivery: Delivery
     body: bytes
+    sequence: str | None = None
     result: Receipt | Exception | None = None
 
 
@@ -65,9 +69,10 @@ class AppendingTarget:
         self, deliveries: Mapping[int, Delivery], results: dict[int, Receipt | Exception | None], /
     ) -> None:
         """Appends deliveries whose bodies are in memory, and puts each result into `results` by its key."""
-        items = [Waiting(delivery, delivery.content or b"") for delivery in deliveries.values()]
+        sequence = getattr(deliveries, "sequence", None)  # only the rows of a part have one
+        items = [Waiting(delivery, delivery.content or b"", sequence) for delivery in deliveries.values()]
         await self._write(items)
-        results.update(zip(deliveries, [item.result for item in items], strict=True))
+        results |= {at: item.result for at, item in zip(deliveries, items, strict=True) if item.result is not None}
 
     async def _write(self, items: Sequence[Waiting]) -> None:
         """Queues the items for the next write, and returns when each has its result.
@@ -126,7 +131,10 @@ class AppendingTarget:
                         (BodyLines.of(item.delivery, item.body) for item in remaining), skip=written, now=now
                     )
                 except Rejected as refusal:
-                    self._fail(name, [remaining.popleft()], refusal)
+                    refused = remaining.popleft()
+                    self._fail(name, [refused], refusal)
+                    if refused.sequence is not None:
+                        remaining = deque(item for item in remaining if item.sequence != refused.sequence)
                     continue
                 self._require_share(name)  # if the lines have reached the share, its journal prevents a repeat
                 for entry in entries:

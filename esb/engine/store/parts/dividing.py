@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sqlite3
+from bisect import bisect_right
 from collections.abc import Container, Iterator, Sequence
 from functools import cache
 from itertools import groupby
@@ -25,6 +26,7 @@ UNDIVIDABLE: Final = (BodyDamaged, StoreCorrupt, OSError)
 
 _OF_DELIVERIES: Final = ("attempt", "indexed_delivery")
 """The tables whose rows about a delivery hold for each of its rows."""
+_NEWEST_VALUES: Final = "SELECT id, age FROM newest_value WHERE delivery = ? AND length(age) > 8"
 _KEYED: Final = BulkInsert("keyed (value, name, message)", "ON CONFLICT DO NOTHING")
 
 
@@ -97,6 +99,8 @@ def _replace(transaction: Transaction, part: StoredPart, pieces: Sequence[Piece]
     _insert(db, "sent", [cells for piece in pieces for cells in piece.sent])
     for table, rows in about_deliveries.items():
         _insert(db, table, rows)
+    if about_deliveries["indexed_delivery"]:
+        _move_newest_values(db, part, pieces)
     _KEYED.insert(db, [row for piece in pieces for row in keyed_rows(piece.keys, piece.message["id"])])
     registry.insert(db, [_entry_of(piece) for piece in pieces if piece.count > 1])
 
@@ -105,6 +109,21 @@ def _copy_rows(db: sqlite3.Connection, table: str, deliveries: Sequence[tuple[in
     """Returns a copy of the part's rows in a table for each new delivery."""
     originals = {number: read_cells(db, table, "delivery", number) for number in {old for old, _ in deliveries}}
     return [{**cells, "delivery": new["id"]} for old, new in deliveries for cells in originals[old]]
+
+
+def _move_newest_values(db: sqlite3.Connection, part: StoredPart, pieces: Sequence[Piece]) -> None:
+    """Gives the entry of each row in the index of newest values to the delivery that has the row now. Otherwise an
+    erasure of the first row would delete them all. The age of a row ends with its index.
+    """
+    for original in [item.cells["id"] for item in part.deliveries if item.cells["state"] == "delivered"]:
+        deliveries = {
+            piece.message["part"]: new["id"] for piece in pieces for old, new in piece.deliveries if old == original
+        }
+        starts = sorted(deliveries)
+        entries = db.execute(_NEWEST_VALUES, (original,)).fetchall() if starts else []
+        for entry, age in entries:
+            start = starts[bisect_right(starts, int.from_bytes(age[-8:], "big")) - 1]
+            db.execute("UPDATE newest_value SET delivery = ? WHERE id = ?", (deliveries[start], entry))
 
 
 def _entry_of(piece: Piece) -> tuple[int, int, int, str]:
