@@ -31,7 +31,8 @@ TOP, SECRETS, ROUTE, CASES, SLIP, MAPS, GROUPS, CODES, TABLE, CONDITIONS, *SETTI
 CONNECTIONS, PRODUCTION, LOGINS, RETRY, ALERT = SETTINGS
 COUNTRIES, DEPOTS = (block for block in blocks(PAGE) if block.file)
 README = next(block.text for block in blocks(ROOT / "README.md") if block.kind == "toml")
-FRAME = TOP + SECRETS + "".join(f'{name} = "env:{name.upper()}_PASSWORD"\n' for name in ("mq", "sftp", "api"))
+OTHER_SECRETS = ("mq", "sftp", "api", "s3_id", "s3_key", "bank")
+FRAME = TOP + SECRETS + "".join(f'{name} = "env:{name.upper()}_PASSWORD"\n' for name in OTHER_SECRETS)
 FOLDER = '[route.a]\nfrom = { file = "in" }\n'
 READ_XML = '{ read = "xml", arrays = ["Order.Line[*]"] }'
 BROKER = CONNECTIONS.partition("[connection.erp]")[0]
@@ -93,6 +94,7 @@ def list_fragments() -> Iterator[str]:
     to_route, from_route = re.findall(r"`((?:to|from) = .{2}\W?route.*?)`", PAGE.read_text())
     yield f"{FOLDER}{to_route}\n" + with_steps(*as_json).replace(FOLDER, f"[route.lines]\n{from_route}\n")
     yield GROUPING
+    yield with_steps(*re.findall(r"`(\{ pgp_encrypt.*?)`", PAGE.read_text()))
     yield with_steps(tables[0][0], *valid_rows, WRITE)
     yield f'{FOLDER}do = [{as_json[0]}]\n{SLIP}{folders("upload")}retry = "short"\n{RETRY}'
     yield with_steps(as_json[0], *enrich, WRITE) + f"[target.stock]\n{query}"
