@@ -144,3 +144,8 @@ def test_a_value_of_a_field_named_like_a_secret_is_not_shown() -> None:
 
 def test_what_is_shown_of_a_value_stays_on_one_line() -> None:
     assert str(error("int(body.x)", body={"x": "1\n2026 ERROR forged"})) == '"1\\n2026 ERROR forged" is not an integer'
+
+
+@pytest.mark.parametrize("text", ["body.total * 2", "decimal(body.total)", "double(body.total)"])
+def test_a_number_with_a_comma_names_the_function_that_reads_it(text: str) -> None:
+    assert 'Write decimal(x, ",") for a decimal comma' in str(error(text, body={"total": "1.012,50"}))

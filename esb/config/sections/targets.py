@@ -253,7 +253,10 @@ def _read_recipient(context: ParseContext, item: Any, place: Place) -> Sequence[
         where = (*place, "target")
         do = read_steps(context, item.get("do", []), (*place, "do"))
     if not isinstance(name, str):
-        context.report_invalid(place, "not a target", 'write to = ["erp", { target = "bank", do = [...] }]')
+        hint = 'write to = ["erp", { target = "bank", do = [...] }]'
+        if isinstance(item, Mapping):
+            hint = f"define each target in a [target.NAME], and {hint}"
+        context.report_invalid(place, "not a target", hint)
         return ()
     response = _read_response(context, item, name, place)
     if name.startswith("route:"):

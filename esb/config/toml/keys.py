@@ -128,6 +128,34 @@ _MEANINGS: Final = (
     Meaning("destination destinations output sink", "to", 'write a [target.NAME], and in the route to = ["NAME"]'),
     Meaning("router switch choice", "cases", """write cases = [{ when = 'body.total > 9', to = ["erp"] }]"""),
     Meaning("business_key business_keys search_keys", "keys", 'write keys = { order = "{body.id}" } in the route'),
+    Meaning("rate rate_limit max_rate throttle", "limit", 'limit in a target or source is its rate: limit = "5/s"'),
+    Meaning("delay sleep", "", 'the step delay sends a message later: do = [{ delay = "1h" }]'),
+    Meaning("enabled disabled active", "", 'to disable a route or target, give the reason: off = "until Monday"'),
+    Meaning(
+        "script javascript js groovy lua", "",
+        'your own code can be a Python function or a program: { python = "module:function" } or { run = ["PATH"] }',
+    ),
+    Meaning(
+        "jq jsonpath jsonata dataweave", "",
+        'esb does not have this language. Build the new body in a [map.NAME], and write do = [{ map = "NAME" }]',
+    ),
+    Meaning("foreach for_each iterate", "each", 'split makes one message of each item: { split = "body.items" }'),
+    Meaning("aggregate aggregator collect", "", "the step gather joins messages (esb docs gather)"),
+    Meaning("convert", "", 'read one format and write another: do = [{ read = "csv" }, { write = "json" }]'),
+    Meaning("rename", "", """to rename a field, write new = 'body.old' in a [map.NAME]"""),
+    Meaning(
+        "sort sort_by", "order order_by",
+        """sortBy sorts a list: { set = { "body.items" = 'body.items.sortBy(x, x.id)' } }""",
+    ),
+    Meaning("gzip compress", "compression", 'a file target compresses its files with compression = "gzip"'),
+    Meaning("priority", "", "esb has no priorities. Give urgent messages their own target, which has its own queue"),
+    Meaning("port", "", "the port is part of the address, as in HOST:PORT"),
+    Meaning("description", "about note", 'about describes a route or target: about = "orders of the shop"'),
+    Meaning("overwrite", "exists"),
+    Meaning("delete", "after"),
+    Meaning("content_type", "headers"),
+    Meaning("user username", "access_key"),
+    Meaning("password", "secret_key"),
     Meaning("min max minimum maximum", "range"),
     Meaning("min_length max_length", "length"),
     Meaning("regex regexp", "pattern"),
@@ -207,6 +235,8 @@ def _suggest_other_section(place: Place, key: str) -> str:
             f'move it to a [lookup.NAME] with templates = ["{place[1]}"], where an editor adds a row for each new '
             "route (esb docs templates). Existing routes stay as they are"
         )
+    if place[0] in ("auth", "route") and key in ("hmac", "verify"):
+        return 'an HTTP source checks a signature itself: from = { ..., verify = { hmac = "secret:NAME" } }'
     if place[0] == "route" and key in SOURCE - {"name"}:
         return f"it belongs to a source: from = {{ ..., {key} = ... }}"
     if place[0] == "route" and key in TARGET:

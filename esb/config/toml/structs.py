@@ -37,6 +37,10 @@ _TYPE_NAMES: Final = {
 }
 _REFERENCE_KEYS: Final = ("auth", "retry", "policy", "listener")
 """Keys whose value is the name of another section."""
+_SKIP_VERIFICATION: Final = frozenset(
+    {"verify", "verify_ssl", "ssl_verify", "tls_verify", "insecure", "skip_verify", "insecure_skip_verify"}
+)
+"""The keys with which other products turn off the check of a server's certificate."""
 _USER_IN_ADDRESS: Final = frozenset({"sql", "sftp", "ftp"})
 
 fields_of: Final[Callable[[type[Struct]], Sequence[FieldInfo]]] = lru_cache(256)(msgspec.structs.fields)
@@ -121,7 +125,7 @@ class StructValidator:
             if key in fields:
                 self.check_value(item, fields[key].type, (*place, aliases.get(key, key)))
             else:
-                hint = _suggest_key(key, field_keys, other_keys)
+                hint = _suggest_key(key, field_keys, other_keys, component=next(iter(aliases.values()), ""))
                 keys.add_unknown_key(self._diagnostics, place, key, hint, self._prefix, [*field_keys, *other_keys])
         for name, field in fields.items():
             if field.required and name not in value:
@@ -180,12 +184,20 @@ class StructValidator:
             self._diagnostics.add(place, code, f"{prefix}is wrong: {message[0].lower() + message[1:]}", hint)
 
 
-def _suggest_key(key: str, field_keys: list[str], other_keys: Iterable[str]) -> str:
-    """The hint for a key that a Struct does not have."""
+def _suggest_key(key: str, field_keys: list[str], other_keys: Iterable[str], *, component: str) -> str:
+    """The hint for a key that a Struct does not have. `component` is "" unless these are a component's options."""
     if key in ("user", "username") and _USER_IN_ADDRESS.intersection(field_keys):
         return "write the user into the address, as in USER@HOST"
-    match = closest_name(key, [*field_keys, *other_keys])
-    return f'did you mean "{match}"?' if match else suggest_name(key, field_keys)
+    if key in _SKIP_VERIFICATION and "ca" in field_keys:
+        return 'the check of certificates cannot be turned off. To trust your own certificate, write ca = "tls/ca.pem"'
+    needs_login = "headers" in field_keys and "password" not in field_keys and "auth" in other_keys
+    if key in ("user", "username", "password", "token") and needs_login:
+        return 'put the credentials into an [auth.NAME], and write auth = "NAME" here (esb docs logins)'
+    if match := closest_name(key, [*field_keys, *other_keys]):
+        return f'did you mean "{match}"?'
+    hint = suggest_name(key, field_keys)
+    is_cut_short = hint.endswith("...")
+    return f"{hint} (esb docs {component} has all keys)" if component and is_cut_short else hint
 
 
 def _union_members(kind: Any) -> tuple[Any, ...]:

@@ -29,6 +29,8 @@ _FOREIGN_FUNCTIONS: Final = {
     "rightPad": "padRight", "rpad": "padRight", "substringBefore": "before", "substringAfter": "after",
     "isEmpty": "isBlank", "average": "avg", "mean": "avg", "fold": "reduce", "scan": "accumulate", "omit": "without",
     "mergeDeep": "deepMerge", "fromJson": "parseJson", "fromXml": "parseXml", "unwrapOpt": "optional.unwrap",
+    "now": "now without parentheses", "today": "today without parentheses",
+    "env": "var.NAME, and give it its value under [var]",
 }  # fmt: skip
 _WORD: Final = re.compile(r"[A-Z]?[a-z]+|[A-Z]+")
 _MONEY_WORDS: Final = frozenset(

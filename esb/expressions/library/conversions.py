@@ -27,6 +27,7 @@ _DOUBLE: Final = re.compile(
     r"[+-]?(?:(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][+-]?\d+)?|NaN|nan|Inf(?:inity)?|inf(?:inity)?)", re.ASCII
 )
 _DECIMAL: Final = re.compile(r"[ \t\r\n]*[+-]?(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][+-]?\d{1,4})?[ \t\r\n]*", re.ASCII)
+_WITH_COMMA: Final = re.compile(r"[+-]?\d[\d.]{0,40},\d[\d.,]{0,40}", re.ASCII)
 _MAX_DIGITS: Final = 1000
 _LAST_PLACES: Final = tuple(Decimal(1).scaleb(-places) for places in range(101))
 _TRUE: Final = frozenset(("true", "True", "TRUE", "t", "1"))
@@ -96,7 +97,7 @@ def to_double(value: Any) -> float:
     """`double(x)`."""
     if isinstance(value, str):
         if _DOUBLE.fullmatch(value) is None:
-            raise UnreadableValue(value, "is not a number")
+            raise _not_a_number(value)
         return float(value)
     if type(value) is not bool and isinstance(value, (int, float, Decimal)):
         return float(value)
@@ -120,12 +121,20 @@ def to_decimal(value: Any) -> Decimal:
     raise TypeMismatch("decimal()", value)
 
 
+def _not_a_number(text: str) -> UnreadableValue:
+    """The error for a string that is no number. If only a comma is in the way, it says how to read the string."""
+    if _WITH_COMMA.fullmatch(text) is None:
+        return UnreadableValue(text, "is not a number")
+    advice = 'Write decimal(x, ",") for a decimal comma, or decimal(x, ".") for commas between thousands'
+    return UnreadableValue(text, f"is not a number. {advice}")
+
+
 def read_decimal(text: str) -> Decimal:
     """Reads all digits of a text, with spaces around them. Raises ExpressionError."""
     try:
         made = Decimal(text)
     except DecimalException:
-        raise UnreadableValue(text, "is not a number") from None
+        raise _not_a_number(text) from None
     if not made.is_finite() or "_" in text or not text.isascii() or len(text) > _MAX_DIGITS:
         raise UnreadableValue(text, "is not a number")
     return made or made.copy_abs()

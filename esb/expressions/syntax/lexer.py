@@ -217,6 +217,8 @@ def _unknown_character(text: str, place: int) -> ExpressionProblems:
         field = name[0] if name else letter
         hint = f'write ["{field}"] for the field'
         return syntax_error(text, place, place + len(field), f"{field} cannot follow a dot", hint)
+    if letter == "$" and text[place + 1 : place + 2] in (".", "["):
+        return syntax_error(text, place, place + 1, "an expression is not JSONPath", "write body in place of $")
     if letter == "@" and before.endswith("["):
         hint = 'write [@role=BY] for the item with this value, or ["@role"] for the attribute'
         return syntax_error(text, place, place + 1, "this is not a valid selector", hint)

@@ -131,6 +131,8 @@ class Parser:
             )
         if token.text == ":" and before is not None and before.kind == "name" and not wanted:
             return self._error(token, '":" is not expected here', 'a field with a colon is written ["ns:Name"]')
+        if token.text == "?" and before is not None and before.text == "?":
+            return self._error(token, '"??" is not an operator', "write default(x, 0)")
         if token.text in "=<>!" or (token.text == "==" and before is not None and before.text in _PRECEDENCE):
             return self._error(token, f"{shown} is not expected here", "compare with == != < <= > >=")
         hint = self._space_hint(token) or (f"{wanted} is missing" if wanted else "")

@@ -20,7 +20,10 @@ _SCHEMES: Final[dict[str, Kind]] = {
     "sqlite": "sqlite",
     "odbc": "odbc",
 }
-_HINT: Final = 'write "postgresql://USER@HOST/NAME", "mariadb://USER@HOST/NAME", "sqlite:///FILE" or "odbc:DSN=NAME"'
+_HINT: Final = (
+    'write "postgresql://USER@HOST/NAME", "mariadb://USER@HOST/NAME" or "sqlite:///FILE". '
+    'For SQL Server, Oracle and other databases, write "odbc:DSN=NAME"'
+)
 _ODBC_PASSWORD: Final = re.compile(r"(?:^|;)\s*(?:pwd|password)\s*=", re.IGNORECASE)
 
 
