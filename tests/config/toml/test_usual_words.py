@@ -36,6 +36,7 @@ OURS = {
 NEARER = {
     ("source", "filter"): "match", ("case", "filter"): "when", ("target", "validate"): "accepts",
     ("target", "on_error"): "retry", ("target", "onError"): "retry", ("target", "dedupe"): "id_header",
+    ("defaults", "dedupe"): "id_header",
 }  # fmt: skip
 
 
