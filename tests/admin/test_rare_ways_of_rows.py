@@ -172,6 +172,17 @@ async def test_an_erasure_reports_a_row_that_is_under_way_in_its_part(tmp_path, 
     assert len(stock(tmp_path)) == 20
 
 
+async def test_an_erasure_names_the_row_of_a_part_in_which_the_value_is_left(tmp_path):
+    rows = "".join(f"A{n},{n},{'like anna-4711' if n == 7 else ''}\n" for n in range(20))
+    async with running(tmp_path, CONFIG + TO_TABLE) as harness:
+        await load(harness, "sku,n,remark\nanna-4711,1,\n")
+        await load(harness, "sku,n,remark\n" + rows)
+        receipt = await ask(harness, "POST", "/subject/erase", subject="sku=anna-4711")
+        [row] = (await ask(harness, "GET", "/messages", key="sku=A7"))["messages"]
+    [remainder] = receipt["remains"]
+    assert (row["id"] in remainder["examples"], remainder["count"]) == (True, 2)  # the row and its file
+
+
 async def test_erasing_the_first_row_of_a_part_leaves_the_newer_values_of_the_others_protected(tmp_path):
     def read_names(db):
         return {name for (name,) in db.execute("SELECT name FROM newest_value WHERE route <> ''")}

@@ -6,6 +6,7 @@ import asyncio
 import re
 import sqlite3
 from collections.abc import Collection, Iterator, Mapping
+from functools import partial
 from typing import Final, TypedDict
 
 import msgspec
@@ -16,6 +17,7 @@ from esb.config.model import Config
 from esb.config.sections.files.config_files import TEST_FILES
 from esb.config.sections.part_keys import part_keys
 from esb.engine.store.outbox.rows import MAYBE_SENT_NOTE
+from esb.engine.store.parts.registry import require_alone
 from esb.errors import EsbError
 from esb.features.erasure.store.content_search import ContentSearch
 from esb.features.erasure.store.full_search import Finds, FullSearch
@@ -46,6 +48,8 @@ _WHAT: Final = {
 }
 _OF_ROUTES: Final = ("route", "binary", "keys", "inbox")
 """The kinds of places that are named after a route."""
+_KNOWN_BEFORE: Final = ("tokens", "keys", "inbox")
+"""The kinds of places that are known before the search begins."""
 _DROPPED: Final = """SELECT d.note FROM message m JOIN delivery d ON d.message = m.id WHERE m.cause = 'erased'
 AND d.state = 'dropped' AND d.maybe_sent"""
 
@@ -83,11 +87,14 @@ class FinalSearch:
         value = subject.value
         texts = {*subject.spellings, *usual_spellings(value), value.lower(), value.upper()}
         self._content = ContentSearch(subject, labels, tokens.compute(texts))
-        self._search = FullSearch(config.data_folder, subject.name, self._content)
+        self._new_search = partial(FullSearch, config.data_folder, subject.name, self._content)
+        self._search = self._new_search()
         if tokens.problems:
             self._search.places["tokens", ""] = Finds(examples=list(tokens.problems), count=len(tokens.problems))
         self._search.places |= {("keys", route): Finds(count=count) for route, count in without_keys}
-        self._steps = self._search_all(config, tokens, value)
+        self._new_steps = partial(self._search_all, config, tokens, value)
+        self._steps = self._new_steps()
+        self._divided: set[int] = set()
         self._labels = "" if subject.is_distinct else ", ".join(labels)
         self._names = config.names
         self._turn = asyncio.Lock()
@@ -119,7 +126,7 @@ class FinalSearch:
             if self.is_done:
                 return
             try:
-                while await asyncio.to_thread(next, self._steps, True) is None:
+                while await asyncio.to_thread(next, self._steps, True) is None or await self._divide_parts(control):
                     if control.bus is not None and loop.time() > until:
                         return
                 if control.config.bus.broker != "embedded":
@@ -129,6 +136,21 @@ class FinalSearch:
             except (EsbError, sqlite3.Error, OSError, ValueError, msgspec.DecodeError) as error:
                 self._search.places["search", ""] = Finds(examples=[str(error)], count=1)
             self.is_done = True
+
+    async def _divide_parts(self, control: ControlBus) -> bool:
+        """Divides the parts of many rows that have the value, and begins the search again, so that it names the right
+        rows. Returns whether there were such parts.
+        """
+        parts = self._search.parts - self._divided
+        if not parts:
+            return False
+        await control.query(require_alone, sorted(parts))
+        self._divided |= parts
+        known = {place: finds for place, finds in self._search.places.items() if place[0] in _KNOWN_BEFORE}
+        self._search = self._new_search()
+        self._search.places |= known
+        self._steps = self._new_steps()
+        return True
 
     def describe(self, accepted: Collection[str]) -> Proof:
         places = sorted(self._search.places.items()) if self.is_done else []

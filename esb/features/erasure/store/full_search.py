@@ -25,6 +25,7 @@ from esb.engine.store.encryption.columns import KEY_TABLES
 from esb.engine.store.encryption.key_names import open_name
 from esb.engine.store.encryption.sealing import cipher_of, open_cell, read_stored
 from esb.engine.store.outbox.rows import unpack_keys
+from esb.engine.store.parts.registry import read_rows
 from esb.engine.store.sqlite.body_file import BODIES_FOLDER, ENCRYPTED_SUFFIX, body_file_of
 from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, connect_read_only
@@ -64,11 +65,13 @@ class FullSearch:
     """Searches a store, its data folder and the tests for a value, and collects the places that have it.
 
     `places` fills while `steps` runs. A place is a kind and a name: `route` for messages with the value, `store` for
-    other rows, `files` and `tests`; `binary` and `other-...` for content that cannot be searched.
+    other rows, `files` and `tests`; `binary` and `other-...` for content that cannot be searched. `parts` are the parts
+    of many rows that have the value in one of their rows.
     """
 
     def __init__(self, folder: Path, key: str, content: ContentSearch) -> None:
         self.places: dict[tuple[str, str], Finds] = {}
+        self.parts: set[int] = set()
         self._folder = folder
         self._root = bus_data_folder(folder)
         self._key = key
@@ -179,6 +182,8 @@ class FullSearch:
         elif ContentMatch.FOUND in result:
             place = ("store", table, "") if owner is None else ("route", owner[2], owner[1])
             self._add(place[0], place[1], f"{table}.{column}", place[2])
+            if owner is not None and read_rows(db, owner[0]) is not None:
+                self.parts.add(owner[0])
         elif owner and not any(self._key in unpack_keys(keys) for (keys,) in db.execute(_RELATED_KEYS, owner[:1])):
             self._add("binary", owner[2], f"{table}.{column}", owner[1])
 
