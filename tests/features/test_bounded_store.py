@@ -92,6 +92,14 @@ order_by = "none"
 [route.prices]
 from = {{ memory = "prices" }}
 to = ["prices"]
+[target.rows]
+file = "out"
+name = "rows.txt"
+append = true
+[route.rows]
+from = {{ memory = "rows" }}
+do = [{{ read = "csv" }}, {{ split = "rows" }}, {{ write = "json" }}]
+to = ["rows"]
 [route.faults]
 from = {{ memory = "faults" }}
 to = ["faulty"]
@@ -150,6 +158,7 @@ async def send_round(bus: Harness, name: str) -> None:
     )
     await bus.send("lines", json.dumps({"lines": [{"order": name}, {"order": name}], "day": name}))
     await bus.send("guesses", f"sku,n\nA,1\nB,{name}\nTotal,9\n")
+    await bus.send("rows", "sku,day\n" + "".join(f"A{number},{name}\n" for number in range(12)))
     mounts = KnownMounts(store, bus.clock)
     mounts.note("target.erp", Path("/share/out"), Mount(Path("/share"), f"nfs{name}"))
     await mounts.save()
@@ -201,7 +210,7 @@ async def test_every_table_is_bounded_over_five_years(tmp_path: Path, monkeypatc
     config = load(write_config(tmp_path, CONFIG, {}), registry)
     counts: list[dict[str, int]] = []
     sizes: list[int] = []
-    async with open_config_harness(config, registry, tmp_path, maintenance_s=1e12) as bus:
+    async with open_config_harness(config, registry, tmp_path, real=["rows"], maintenance_s=1e12) as bus:
         store = bus.bus.store
         for number in range(5 * ROUNDS_A_YEAR):
             await send_round(bus, str(1000 + number))

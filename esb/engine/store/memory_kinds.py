@@ -140,7 +140,7 @@ SHARED_MEMORY: Final = frozenset({"positions", "pauses", "legal holds"})
 NO_MEMORY: Final[Mapping[str, tuple[str, ...]]] = {
     "it belongs to a message or a delivery, and stays with that": (
         "message", "body", "keyed", "attempt", "answer", "awaited", "receipt", "sent", "file_name", "inherited_age",
-        "hashed_uid", "recent_uid", "on_hold", "notice_message", "heard", "crash",
+        "hashed_uid", "recent_uid", "on_hold", "notice_message", "heard", "crash", "joined",
     ),
     "it has a name of its own": ("counter", "counted", "event", "draft", "table_change", "erasure"),
     "it only reports the past": (

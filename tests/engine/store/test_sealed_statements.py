@@ -26,6 +26,7 @@ READABLE = {
     "message": "uid made tenant route table_hash stage state cause gathered_into",
     "hashed_uid": "prefix",
     "recent_uid": "prefix",
+    "joined": "last_uid",
     "keyed": "name",
     "delivery": "target state holder origin batch cause",
     "attempt": "node class code batch",

@@ -250,4 +250,5 @@ def test_no_query_compares_a_uid_without_the_index() -> None:
     assert compares.search("SELECT 1 FROM message m WHERE m.uid = ?")
     texts = {file: file.read_text() for file in Path(esb.__file__).parent.rglob("*.py")}
     found = {file.name for file, text in texts.items() if "uid " in text and compares.search(text)}
-    assert found == {"uid_index.py", "ages.py"}  # the uid is the key of `inherited_age`
+    # The uid is the key of `inherited_age`, and the registry finds its parts by the index of `joined`.
+    assert found == {"uid_index.py", "ages.py", "registry.py"}

@@ -388,7 +388,7 @@ class DeliveryConsumer:
             response=item.response,
             left_rows=item.delivery.left_rows,
             deletion=item.delivery.deletion,
-            row_notes=item.delivery.row_notes,
+            row_notes=tuple(item.delivery.row_notes),
             part=replace(rows, order_keys=()) if rows and rows.stride else None,
             due=delivery.due,
         )

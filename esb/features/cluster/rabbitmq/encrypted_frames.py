@@ -21,6 +21,7 @@ from esb.features.cluster.rabbitmq.control_messages import NodeHeartbeat
 from esb.features.cluster.rabbitmq.wire_format import DeliveryFrame, DeliveryReceipt, ReceiptFrame, WireDelivery
 from esb.keys import Key, Keys
 from esb.message.cipher import BYTES_MARK, BYTES_PREFIX, NO_CIPHER, Cipher, KeyedCipher
+from esb.message.csv.joined_rows import DeliveryRows
 
 MARK: Final = b"\xc1"
 """No MessagePack begins with this byte."""
@@ -191,4 +192,13 @@ def _receipt_outline(item: DeliveryReceipt) -> DeliveryReceipt:
         leaves_batch=item.leaves_batch,
         due=item.due,
         stated_cause=item.stated_cause,
+        left_rows=item.left_rows,
+        part=_rows_outline(item.part),
     )
+
+
+def _rows_outline(rows: DeliveryRows | None) -> DeliveryRows | None:
+    """Returns which rows a part has, without anything that comes from their content."""
+    if rows is None or rows.layout is None:
+        return None
+    return replace(rows, layout=replace(rows.layout, checksum=0), order_keys=(), notes=())

@@ -98,7 +98,7 @@ class DeliveryReceipt(Struct, frozen=True, array_like=True):
     """None from an older node, whose facts are only in its texts."""
     left_rows: Mapping[int, bool] | None = None
     deletion: tuple[int, Sequence[bytes]] | None = None
-    row_notes: Sequence[str] = ()
+    row_notes: tuple[str, ...] = ()
     part: DeliveryRows | None = None
     """The rows that were sent, for a part of many rows. Its origin may have divided it meanwhile."""
 

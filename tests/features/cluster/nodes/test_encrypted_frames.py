@@ -26,6 +26,7 @@ from esb.features.cluster.rabbitmq import encrypted_frames
 from esb.features.cluster.rabbitmq.control_channel import RabbitMQControlChannel
 from esb.features.cluster.rabbitmq.encrypted_frames import HEALTH_COMPONENT, UNREADABLE_REASON, FrameCipher
 from esb.features.cluster.rabbitmq.wire_format import DeliveryReceipt
+from esb.message.csv.joined_rows import DeliveryRows, Layout
 from esb.plugin.sources import Incoming
 
 URL = "amqp://127.0.0.1:1/"
@@ -200,3 +201,13 @@ async def test_control_messages_are_encrypted_and_a_node_without_the_key_still_s
         assert problem(three).startswith("S670")
     assert {"news", "keys", "question", "answer"} <= seen.keys()
     assert whole_marks(b"".join(seen.values())) == set()
+
+
+def test_a_receipt_that_cannot_be_decrypted_still_names_the_rows_that_were_refused() -> None:
+    rows = DeliveryRows("uid", [0, 1], Layout(True, 0, [9, 9], checksum=1234), stride=1, notes=["Jane", ""])
+    receipt = DeliveryReceipt(7, "uid", 1, "delivered", left_rows={1: False}, part=rows)
+    frame = FrameCipher(cipher_of(NEW_KEY)).encode_receipts("b", "a", [receipt])
+    (outline,) = FrameCipher(cipher_of(OLD_KEY)).decode_receipts(frame).receipts
+    assert outline.left_rows == {1: False}
+    assert outline.part.numbers(7) == [7, 8]
+    assert (outline.part.layout.checksum, list(outline.part.notes)) == (0, [])
