@@ -26,8 +26,10 @@ from esb.engine.bus import Bus
 from esb.engine.ingress.acceptor import Acceptor
 from esb.engine.store import unsaved_messages
 from esb.engine.store.outbox.accounting import check_accounting_now
+from esb.engine.store.sqlite.selects import select_value
 from esb.engine.store.store import Store
 from esb.errors import Busy
+from esb.message.ids import NumberedUids
 from esb.plugin.sources import Incoming
 
 SPLIT = 'do = [{ read = "json" }, { split = "rows" }, { write = "json" }]\n'
@@ -71,6 +73,28 @@ async def received(broker: Rabbit, queue: str) -> list[tuple[int, str]]:
         while (message := await theirs.get(fail=False, no_ack=True, timeout=60)) is not None:
             found.append((json.loads(message.body)["n"], message.message_id))
     return found
+
+
+async def test_the_rows_of_a_part_that_a_full_queue_refuses_arrive_later_with_their_own_ids(
+    broker: Rabbit, queue: str, groups: list[int], tmp_path: Path
+) -> None:
+    async with channel(broker) as made:
+        await made.declare_queue(queue, durable=True, arguments={"x-max-length": 15, "x-overflow": "reject-publish"})
+    found: list[tuple[int, str]] = []
+
+    async def has_all() -> bool:
+        found.extend(await received(broker, queue))
+        return len(found) >= 20
+
+    async with running(tmp_path, target(broker, queue, 'retry = "patient"') + SPLIT) as (bus, _):
+        await send_rows(bus, [queue] * 20)
+        await until(lambda: bus.store.query(select_value, "SELECT count(*) FROM attempt"))
+        assert await bus.store.query(select_value, "SELECT rows FROM joined") == 15
+        await until(has_all)
+        whole = await bus.store.query(select_value, "SELECT uid FROM message WHERE made = 'source'")
+        assert (await bus.store.query(check_accounting_now)).balanced
+    uids = NumberedUids(whole, "part")
+    assert (groups[0], sorted(found)) == (20, [(n, f"{uids.uid(n + 1)}.out") for n in range(20)])
 
 
 async def test_each_of_the_deliveries_that_go_out_together_has_its_own_outcome(
