@@ -29,6 +29,7 @@ from esb.features.cluster.nodes.write_retry import write_until_done
 from esb.features.cluster.rabbitmq.interfaces import Broker, ReceivedFrame
 from esb.features.cluster.rabbitmq.wire_format import DeliveryFrame, DeliveryReceipt, WireDelivery, from_wire
 from esb.features.cluster.store.broker_sent import SendingState
+from esb.message.csv.joined_rows import has_joined_rows
 
 log = logging.getLogger("esb.cluster")
 
@@ -473,15 +474,19 @@ def split_blocked(
 ) -> tuple[Sequence[WireDelivery], Sequence[WireDelivery]]:
     """Splits received deliveries into those that may start, and those that would break the order of their key.
 
-    A delivery is blocked while an earlier one of its order key is open again at its origin node.
+    A delivery is blocked while an earlier one of its order key is open again at its origin node. A part whose first row
+    was erased is returned like a blocked one, so that its other rows are sent again.
     """
     fresh: list[WireDelivery] = []
     blocked: list[WireDelivery] = []
     stopped_keys: set[str] = set()
     for item, state in zip(deliveries, states, strict=True):
+        has_other_rows = state == "dropped" and has_joined_rows(item.values)
         if state == "open":
             (blocked if item.order_key in stopped_keys else fresh).append(item)
-        elif state == "back" and item.order_key is not None:
+        elif has_other_rows:
+            blocked.append(item)
+        if (state == "back" or has_other_rows) and item.order_key is not None:
             stopped_keys.add(item.order_key)
     return fresh, blocked
 

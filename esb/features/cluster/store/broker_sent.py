@@ -12,9 +12,9 @@ from esb.engine.store.outbox.list_line import IS_BEHIND_OTHERS, list_key
 from esb.engine.store.outbox.transaction import Transaction, read_deliveries
 from esb.engine.store.records import StoredDelivery
 
-SendingState = Literal["open", "over", "back"]
+SendingState = Literal["open", "over", "back", "dropped"]
 """The state of a delivery that was sent: "open", its outcome is still to come; "over", it had one and the next of its
-order key went on; "back", its row is back in the outbox and is sent again."""
+order key went on; "back", its row is back in the outbox and is sent again; "dropped", it was erased or discarded."""
 SentRow = tuple[int, int, float]
 """One sending of a row: the row, its attempts before, and when a person released it (0: never)."""
 
@@ -69,6 +69,8 @@ def _sending_state(found: tuple[int, float, str, int | None] | None, attempts: f
     *now, state, line = found
     if now == [attempts, since] and state in ("forwarded", "due", "parked"):
         return "open"
+    if state == "dropped":
+        return "dropped"
     return "over" if line is None else "back"
 
 

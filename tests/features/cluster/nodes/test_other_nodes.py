@@ -196,6 +196,27 @@ async def test_a_row_that_is_erased_before_its_part_is_published_is_not_sent(
     assert database.run("SELECT sku FROM stock") == ["B"]
 
 
+@pytest.mark.slow
+async def test_a_part_in_the_broker_whose_first_row_was_erased_goes_on_after_a_restart(
+    cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("support.nodes.with_doubles", lambda config, doubles: config)
+    database = sqlite_file(tmp_path / "erp.db")
+    database.run("CREATE TABLE stock (sku TEXT PRIMARY KEY, n INTEGER)")
+    text = stock_config(database).replace("size = 2", 'size = 2, keys = {{ sku = "{{body.sku}}" }}')
+    text = text.replace('upsert = "sku"', 'upsert = "sku"\norder_by = "none"')
+    async with controlled(tmp_path, URL, text, "g") as one:
+        await until(lambda: cluster.queues[QUEUE].consumers)
+        await one.bus.cluster.node.broker.stop(QUEUE)
+        await one.send("sku,n\nA,1\nB,1\n")
+        await until(one.forwarded)
+        await one.ask("/subject/erase", subject="sku=A", actor="ada", reason="a test")
+    async with node(tmp_path, URL, text, "g") as one:
+        await until(lambda: _is_settled(one))
+        assert await one.balanced()
+    assert database.run("SELECT sku FROM stock") == ["B"]
+
+
 async def _is_settled(one: Node) -> bool:
     return not await one.unsettled()
 
