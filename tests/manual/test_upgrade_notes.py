@@ -60,6 +60,22 @@ def test_only_a_change_of_the_format_gets_its_notes(has_new_format):
     assert others == ({FORMAT_1_SECTION} if has_new_format else set())
 
 
+def test_only_a_split_into_a_table_hears_of_the_rows_that_a_crash_repeats():
+    into_table = CONFIG.replace('http = "PUT http://127.0.0.1:9/{body.id}"', 'sql = "sqlite:///a.db"\ntable = "rows"')
+
+    def find_keys(text: str) -> list[list[str]]:
+        return [note["keys"] for note in list_upgrade_notes(PAGE, loaded(text), (1, 0)) if "size = 1" in note["text"]]
+
+    assert find_keys(into_table) == [["route.r.do.split", "target.out.table"]]
+    assert find_keys(CONFIG) == []
+
+
+def test_everybody_is_sent_to_the_changelog_for_scripts_and_plugins():
+    notes = list_upgrade_notes(PAGE, loaded(CONFIG), (1, 0))
+    [text] = [note["text"] for note in notes if not note["keys"]]
+    assert "CHANGELOG.md" in text
+
+
 def test_each_key_of_a_condition_exists():
     alternatives = re.split("[ ,]", " ".join(CONDITION.findall(PAGE)))
     keys = {key for alternative in alternatives for key in alternative.partition("=")[0].split(".") if key}
