@@ -299,6 +299,11 @@ def test_a_store_of_this_version_gets_no_notes_of_earlier_upgrades(jobs: Shop) -
     assert set(re.findall(r"From (\S+) to \S+, these notes may apply", jobs.text("--last", "0"))) <= {this_version}
 
 
+def test_the_next_step_begins_with_a_backup(jobs: Shop) -> None:
+    """The start converts the store, and the earlier version cannot open it afterwards."""
+    assert "next: make a backup with the earlier version" in jobs.text("--last", "0")
+
+
 async def test_the_notes_for_this_configuration_are_printed_with_their_keys(
     tmp_path: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> None:

@@ -62,7 +62,7 @@ if TYPE_CHECKING:
     from esb.admin.changes.plan_process import SignedPlan
 
 _CORRECT: Final = "write the lines above, then: esb plan --upgrade"
-_START: Final = "stop the bus of the earlier version, then: esb run"
+_START: Final = "make a backup with the earlier version, and stop its bus, then: esb run"
 
 
 class ShownPlan(PlanJson):
