@@ -15,6 +15,8 @@ from esb.admin.serializers import to_plain
 from esb.engine.store.body_rows import BodyRows
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.parts.dividing import divide
+from esb.engine.store.sqlite.selects import select_value
+from esb.errors import Rejected
 from esb.features.cluster.nodes.homes import _hold_back
 from esb.testing.harness import open_harness
 from esb.testing.recordings.capture import read_traffic
@@ -213,3 +215,45 @@ async def test_a_recording_of_a_target_has_single_rows(tmp_path):
         await load(harness, file_of(20))
         recorded = read_traffic(harness.bus.store.folder, "target", "db", since=0, limit=2)
     assert [item.body for item in recorded] == [b'{"sku":"A18","n":18}', b'{"sku":"A19","n":19}']
+
+
+async def test_a_hold_on_a_route_counts_its_rows(tmp_path):
+    async with running(tmp_path, CONFIG + TO_TABLE) as harness:
+        await load(harness, file_of(20))
+        placed = await ask(harness, "POST", "/subject/hold", name="audit", route="stock")
+    assert placed["holds"][0]["messages"] == 21
+
+
+async def test_sending_a_delayed_part_now_counts_its_rows(tmp_path):
+    async with running(tmp_path, CONFIG.replace("{ map =", '{ delay = "1h" }, { map =') + TO_TABLE) as harness:
+        await load(harness, file_of(20))
+        assert await list_parts(harness)
+        assert (await ask(harness, "POST", "/now", target="db"))["now"] == 20
+
+
+@pytest.mark.parametrize(("other", "kind"), [(2, "missing"), (15, "outdated")])
+async def test_a_row_is_not_processed_again_behind_a_later_row_with_its_key_in_a_part(tmp_path, other, kind):
+    text = CONFIG + BY_PARITY.replace("EVEN", '"log"').replace("ODD", '"db"')
+    rows = [f"A{n},2\n" for n in range(20)]
+    rows[7] = f"A{other},1\n"
+    async with running(tmp_path, text) as harness:
+        await load(harness, "sku,n\n" + "".join(rows))
+        row = await harness.bus.store.query(select_value, "SELECT uid FROM message WHERE part = 8")
+        await harness.apply_config(text.replace("% 2 == 0", "> 0"))
+        compared = await ask(harness, "GET", "/process-again", ids=[row], target="log")
+    assert [finding["kind"] for finding in compared["findings"] if finding["target"] == "log"] == [kind]
+
+
+async def test_rows_that_were_refused_before_a_pause_are_tried_again_after_it(tmp_path, monkeypatch):
+    async def refuse(target, deliveries, results):
+        raise Rejected("the table takes nothing today")
+
+    async with running(tmp_path, CONFIG + TO_TABLE) as harness:
+        monkeypatch.setattr(TableTarget, "deliver_pipelined", refuse)
+        await load(harness, file_of(100))
+        dead = len(await held_items.found(harness.bus.store, "dead"))
+        assert harness.bus.outbound.lanes["db"].flow.pause.cause == "rejections"
+        monkeypatch.undo()
+        await ask(harness, "POST", "/resume", scope="target", name="db")
+        await harness.settled()
+    assert len(stock(tmp_path)) == 100 - dead > 0

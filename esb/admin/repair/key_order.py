@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import sqlite3
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import product
 from typing import Final, NamedTuple
 
@@ -14,7 +14,7 @@ from esb.engine.store.encryption.statements import any_form
 from esb.engine.store.outbox.ages import Age, age_reader
 from esb.engine.store.outbox.facts import IS_TO_RECIPIENT
 from esb.engine.store.outbox.moved_targets import with_moved
-from esb.engine.store.outbox.value_index import has_later_message
+from esb.engine.store.parts.stored_part import find_last_with_key
 from esb.groups import group_pairs
 
 CACHE_S: Final = 10.0
@@ -49,7 +49,7 @@ class KeyOrder:
     def __init__(self, config: Config) -> None:
         self._config = config
         self._expires = 0.0
-        self._newest: dict[tuple[OrderingKey, str], list[int]] = {}
+        self._newest: dict[tuple[OrderingKey, str], list[Age]] = {}
         self._lines: dict[str, tuple[int, dict[str, list[int]]]] = {}
         """For each target, a row and the messages behind it by their order keys."""
         self._repeated: set[tuple[str, Age]] = set()
@@ -63,9 +63,8 @@ class KeyOrder:
             age = age_of(message)
             self._repeated.update((target, age[: depth + 1]) for depth in range(len(age)))
 
-    def _without_repeated(self, db: sqlite3.Connection, target: str, messages: Sequence[int]) -> Iterator[int]:
-        age_of = age_reader(db)
-        return (row for row in messages if (target, age_of(row)) not in self._repeated)
+    def _without_repeated(self, target: str, ages: Iterable[Age]) -> Iterator[Age]:
+        return (age for age in ages if (target, age) not in self._repeated)
 
     def find_shared(
         self, db: sqlite3.Connection, keys: Sequence[OrderingKey], target: str, age: Age
@@ -78,20 +77,29 @@ class KeyOrder:
             self._lines.clear()
             self._expires = time.monotonic() + CACHE_S
         for key, name in product(keys, with_moved(db, self._config, [target])):
-            rows = self._read_newest(db, key, name) if key.name else self._read_line(db, key, name, after=age[0])
-            if has_later_message(db, rows, age):
+            ages = self._read_newest(db, key, name) if key.name else self._read_line(db, key, name, after=age[0])
+            if any(other > age for other in ages):
                 return key
         return None
 
-    def _read_newest(self, db: sqlite3.Connection, key: OrderingKey, target: str) -> list[int]:
+    def _read_newest(self, db: sqlite3.Connection, key: OrderingKey, target: str) -> list[Age]:
         if (key, target) not in self._newest:
             rows = [row for (row,) in db.execute(_KEYED, (key.value, key.name, target)).fetchall()]
-            self._newest[key, target] = sorted(self._without_repeated(db, target, rows), key=age_reader(db))[-1:]
+            self._newest[key, target] = sorted(self._without_repeated(target, _read_ages(db, rows, key)))[-1:]
         return self._newest[key, target]
 
-    def _read_line(self, db: sqlite3.Connection, key: OrderingKey, target: str, after: int) -> Iterator[int]:
+    def _read_line(self, db: sqlite3.Connection, key: OrderingKey, target: str, after: int) -> Iterator[Age]:
         start, lines = self._lines.get(target, (None, {}))
         if start is None or after < start:
             lines = group_pairs(db.execute(_ORDER_KEYS, (after, target)))
             self._lines[target] = (after, lines)
-        return self._without_repeated(db, target, lines.get(key.value, [])[:MAX_AGES])
+        return self._without_repeated(target, map(age_reader(db), lines.get(key.value, [])[:MAX_AGES]))
+
+
+def _read_ages(db: sqlite3.Connection, messages: Sequence[int], key: OrderingKey) -> Iterator[Age]:
+    """Yields the age of each message. That of a part of many rows is the age of its last row with this business key."""
+    age_of = age_reader(db)
+    for message in messages:
+        age = age_of(message)
+        index = find_last_with_key(db, message, key.name, key.value)
+        yield age if index is None else (*age[:-1], index)

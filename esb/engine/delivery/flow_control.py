@@ -83,6 +83,8 @@ class FlowControl:
         self.component = f"target.{spec.name}"
         self.pause: Pause | None = None
         """The target's own pause. `switch` has the pause of its connection."""
+        self.on_resume: Callable[[], None] = lambda: None
+        """Is called when that pause ends."""
         self._opening_hours = spec.window
         self._zone = zone
         self.switch = ConnectionSwitch()
@@ -274,6 +276,7 @@ class FlowControl:
         was_refused = self.pause is not None and self.pause.is_for_login
         if self.pause is not None:
             self._pauses[-1] = (self._pauses[-1][0], self._clock.now())
+            self.on_resume()
             if self.pause.by == "bus":
                 self._health(f"target.{self._name}", "up", "")
         self.pause = None

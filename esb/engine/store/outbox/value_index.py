@@ -508,11 +508,3 @@ def _list_forms(db: sqlite3.Connection, keys: Iterable[str]) -> str:
     """Returns the JSON list that finds these keys in a sealed column, also during a rotation."""
     cipher = cipher_of(db)
     return json.dumps([form for key in keys for form in cipher.index_forms(key)])
-
-
-def has_later_message(db: sqlite3.Connection, rows: Iterable[int], age: Age) -> bool:
-    """Whether one of these messages came in after this `age`, a place in the order of arrival. It serves keys that name
-    no record, and are not indexed.
-    """
-    age_of = age_reader(db)
-    return any(age_of(row) > age for row in rows)

@@ -31,6 +31,7 @@ Cells = dict[str, Any]
 """A row of a table, by the names of its columns."""
 
 _BODY: Final = f"SELECT b.media, {body_table.content()} FROM body b WHERE id = ?"
+_KEYS_OF_PART: Final = "SELECT m.trace, m.keys FROM joined j JOIN message m ON m.id = j.message WHERE j.message = ?"
 _decode_sent = msgspec.msgpack.Decoder(SentRecord).decode
 
 
@@ -200,6 +201,18 @@ def keys_of_rows(keys: BusinessKeys, rows: PartRows, run: range) -> BusinessKeys
         values = keys[name][run.start * width : run.stop * width]
         own[name] = values[0] if len(values) == 1 else values
     return own
+
+
+def find_last_with_key(db: sqlite3.Connection, message: int, name: str, value: str) -> int | None:
+    """Returns the index of the last row of a part that has this business key. None for any other message."""
+    for trace, keys in db.execute(_KEYS_OF_PART, (message,)).fetchall():
+        rows = read_part_rows(trace)
+        values = unpack_keys(keys).get(name, ())
+        if rows is not None and name in rows.keys and value in values:
+            width = len(values) // len(rows.index_steps)
+            position = max(at for at, own in enumerate(values) if own == value) // width
+            return sum(rows.index_steps[: position + 1])
+    return None
 
 
 def _read_delivery(db: sqlite3.Connection, cells: Cells) -> PartDelivery:

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from esb.engine.store.hold_terms import can_store_holds, read_hold_rows
 from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.parts.registry import count_rows_of
 from esb.features.erasure.store.family import Sources, find_family
 from esb.features.erasure.store.subject import Subject
 from esb.features.erasure.store.tokens import find_other_tokens, only_token
@@ -98,8 +99,11 @@ def save_covered(transaction: Transaction, covered: Mapping[Hold, Collection[int
 
 def count_covered(db: sqlite3.Connection, hold: Hold) -> int:
     """The number of messages under a hold."""
-    query = "message WHERE route = ?" if hold.subject is None else "on_hold WHERE hold = ?"
-    return int(db.execute(f"SELECT count(*) FROM {query}", (hold.route or hold.name,)).fetchone()[0])
+    if hold.subject is None:
+        query = f"SELECT {count_rows_of('m.id')} FROM message m WHERE route = ?"
+    else:
+        query = "SELECT count(*) FROM on_hold WHERE hold = ?"
+    return int(db.execute(query, (hold.route or hold.name,)).fetchone()[0])
 
 
 def count_waiting(db: sqlite3.Connection) -> list[tuple[str, int]]:
