@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from esb.clock import Clock
 from esb.engine.delivery.flow_control import FlowControl
+from esb.engine.delivery.lane_context import LocalOutcomes
 from esb.engine.delivery.outbox_relay import PrefetchWindow, ReadyRows
 from esb.engine.store.records import DeliveryState, Settlement, SettlementResult, StoredDelivery
 from esb.engine.store.sqlite.inflight_journal import is_deadly
@@ -71,6 +72,7 @@ class DeliveryConsumer:
         self._sent_deliveries = sent_deliveries
         self._receipts = receipts
         self._store = store
+        self._local = LocalOutcomes(store)
         self._broker = broker
         self._clock = clock
         self._wait_until_free = wait_until_free
@@ -456,10 +458,11 @@ class DeliveryConsumer:
         from the broker by id."""
         self._store.inflight.reserve(len(rows))
         enter = self._store.inflight.enter
-        return [enter("delivery", row.row) if row.row > 0 else enter("claim", row.id) for row in rows]
+        local_slots = iter(self._local.begin([row for row in rows if row.row > 0]))
+        return [next(local_slots) if row.row > 0 else enter("claim", row.id) for row in rows]
 
     def end(self, slots: Iterable[int]) -> None:
-        self._store.inflight.leave_all(slots)
+        self._local.end(slots)
 
 
 def _state_for_order(state: DeliveryState, left_rows: Mapping[int, bool] | None) -> DeliveryState:

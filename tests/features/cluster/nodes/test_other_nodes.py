@@ -217,6 +217,31 @@ async def test_a_part_in_the_broker_whose_first_row_was_erased_goes_on_after_a_r
     assert database.run("SELECT sku FROM stock") == ["B"]
 
 
+async def test_a_node_records_each_row_of_its_own_part_as_under_way(
+    cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A command may divide the part before a crash, and each of its rows may then have arrived."""
+    monkeypatch.setattr("esb.features.cluster.nodes.local_deliveries.LocalDeliveries.stays_home", lambda *_: True)
+    monkeypatch.setattr("support.nodes.with_doubles", lambda config, doubles: config)
+    database = sqlite_file(tmp_path / "erp.db")
+    database.run("CREATE TABLE stock (sku TEXT PRIMARY KEY, n INTEGER)")
+    deliver = TableTarget.deliver_pipelined
+    recorded: list[bool] = []
+
+    def list_recorded() -> list[bool]:
+        return [one.bus.store.inflight.is_inflight("delivery", row) for row in (1, 2)]
+
+    async def deliver_recorded(target: TableTarget, deliveries: Any, results: Any) -> None:
+        recorded.extend(list_recorded())
+        await deliver(target, deliveries, results)
+
+    monkeypatch.setattr(TableTarget, "deliver_pipelined", deliver_recorded)
+    async with node(tmp_path, URL, stock_config(database), "g") as one:
+        await one.send("sku,n\nA,1\nB,1\n")
+        await until(lambda: recorded and not any(list_recorded()))
+    assert recorded == [True, True]
+
+
 async def _is_settled(one: Node) -> bool:
     return not await one.unsettled()
 
