@@ -1,11 +1,14 @@
-"""Files go into two tables in parts of many rows, while workers and nodes are killed and a person looks at rows."""
+"""Files go into tables or a queue in parts of many rows, while workers and nodes are killed and a person looks at rows."""
 
 import asyncio
+import json
 import sqlite3
+from collections import defaultdict
 from contextlib import AsyncExitStack, closing
 from uuid import uuid4
 
 import pytest
+from support.amqp_bus import channel, publish, waiting
 from support.bus_process import ESB, BusProcess, release_until
 from support.waiting import until
 
@@ -119,3 +122,84 @@ async def test_killed_nodes_lose_no_row_and_keep_the_order_of_its_key_r23(broker
             await stack.enter_async_context(node.running())
         await shop.load_with_kills(one, [one, two] * kills)
         assert await asyncio.to_thread(count_parts, one)
+
+
+TO_QUEUE = """esb = 2
+[bus]
+name = "{queue}"
+{group}
+[defaults]
+owner = "tests@example.org"
+[target.out]
+amqp = "amqp://127.0.0.1:{port}/"
+routing_key = "{queue}"
+[map.sale]
+n = 'int(body.n)'
+[route.sales]
+from = {{ file = "in", match = "*.csv", settled = "0s", every = "100ms" }}
+do = [{{ read = "csv" }}, {{ split = "rows", size = 100, once = "{{body.n}}" }}, {{ map = "sale" }}, {{ write = "json" }}]
+to = ["out"]
+"""
+
+
+async def read_ids(broker, queue):
+    """Returns the message IDs with which each row has come."""
+    found = defaultdict(set)
+    count = await waiting(broker, queue)
+    async with channel(broker) as made:
+        theirs = await made.get_queue(queue)
+        async with theirs.iterator(no_ack=True) as messages:
+            for _ in range(count):
+                message = await anext(messages)
+                found[json.loads(message.body)["n"]].add(message.message_id)
+    return found
+
+
+async def load_queue_with_kills(broker, queue, bus, rows, kills):
+    """Each file begins with the second half of the one before, and repeats some of its own rows."""
+    step = rows // 2
+    for number in range(kills + 1):
+        numbers = range(number * step, number * step + rows)
+        before = await waiting(broker, queue)
+        file = bus.folder / "in" / f"sales{number}.tmp"
+        file.write_text("n,shop\n" + "".join(f"{n},A\n" for n in [*numbers, *numbers[::300]]))
+        file.rename(file.with_suffix(".csv"))
+
+        async def has_begun(before=before):
+            return await waiting(broker, queue) > before
+
+        await until(has_begun, str(bus.log), seconds=120)
+        if number < kills:
+            bus.kill()
+            bus.start()
+            await bus.ready()
+
+    async def has_ended():
+        _, status = await bus.ask("/status")
+        return not any(bus.folder.glob("in/*.csv")) and [route["open"] for route in status["routes"]] == [0]
+
+    await release_until(bus, has_ended, pause=0.2)
+    assert await bus.balanced()
+    found = await read_ids(broker, queue)
+    assert sorted(found) == list(range(kills * step + rows))
+    assert {len(ids) for ids in found.values()} == {1}
+    assert len(set().union(*found.values())) == len(found)
+
+
+@pytest.mark.parametrize(
+    ("rows", "kills", "is_node"),
+    [(2000, 1, False), *(pytest.param(6000, 6, is_node, marks=pytest.mark.soak) for is_node in (False, True))],
+)
+async def test_kills_lose_no_row_for_a_queue_and_give_no_row_a_second_id(broker, tmp_path, rows, kills, is_node):
+    queue = f"q{uuid4().hex[:8]}"
+    await publish(broker, queue)
+    names = ("one", "two") if is_node else ("one",)
+    nodes = [BusProcess(tmp_path / name, env={"ESB_NODE": name}) for name in names]
+    group = f'broker = "amqp://127.0.0.1:{broker.port}"' if is_node else ""
+    async with AsyncExitStack() as stack:
+        for node in nodes:
+            (node.folder / "in").mkdir(parents=True)
+            node.table.write_text(TO_QUEUE.format(queue=queue, group=group, port=broker.port))
+            await stack.enter_async_context(node.running())
+        await load_queue_with_kills(broker, queue, nodes[0], rows, kills)
+        assert await asyncio.to_thread(count_parts, nodes[0])

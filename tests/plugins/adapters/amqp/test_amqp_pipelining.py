@@ -97,6 +97,36 @@ async def test_the_rows_of_a_part_that_a_full_queue_refuses_arrive_later_with_th
     assert (groups[0], sorted(found)) == (20, [(n, f"{uids.uid(n + 1)}.out") for n in range(20)])
 
 
+async def test_only_the_rows_whose_routing_key_has_no_queue_come_back(
+    broker: Rabbit, queue: str, groups: list[int], tmp_path: Path
+) -> None:
+    await publish(broker, queue)
+    async with running(tmp_path, target(broker, "{body.to}") + SPLIT) as (bus, _):
+        await send_rows(bus, [queue, f"{queue}.none"] * 12)
+        await until(lambda: bus.store.query(select_value, "SELECT count(*) = 12 FROM attempt WHERE n = 1"))
+        await until(lambda: bus.store.query(select_value, "SELECT count(*) FROM delivery WHERE state = 'delivered'"))
+        assert await deliveries(bus) == [("delivered", None, 0), *[("due", "D482", 0)] * 12]
+    assert (groups[:2], [n for n, _ in await received(broker, queue)]) == ([12, 12], list(range(0, 24, 2)))
+
+
+async def test_a_connection_that_ends_in_the_middle_of_a_part_loses_no_row(
+    broker: Rabbit, queue: str, groups: list[int], tmp_path: Path
+) -> None:
+    await publish(broker, queue)
+    async with Proxy(broker.port).serving() as proxy:
+        text = target(broker, queue, 'retry = "patient"').replace(str(broker.port), str(proxy.port)) + SPLIT
+        async with running(tmp_path, text) as (bus, _):
+            proxy.cut_at = 40
+            await send_rows(bus, [queue] * 30)
+            await until(lambda: bus.store.query(select_value, "SELECT count(*) FROM attempt"))
+            await until(lambda: bus.store.query(select_value, "SELECT max(open) = 0 FROM message"))
+            whole = await bus.store.query(select_value, "SELECT uid FROM message WHERE made = 'source'")
+            assert (await deliveries(bus))[-1] == ("delivered", "D484", 1)
+            assert (await bus.store.query(check_accounting_now)).balanced
+    uids = NumberedUids(whole, "part")
+    assert (groups[0], set(await received(broker, queue))) == (30, {(n, f"{uids.uid(n + 1)}.out") for n in range(30)})
+
+
 async def test_each_of_the_deliveries_that_go_out_together_has_its_own_outcome(
     broker: Rabbit, queue: str, groups: list[int], tmp_path: Path
 ) -> None:

@@ -50,8 +50,11 @@ from esb import (
     Unauthorized,
     Unavailable,
 )
+from esb.admin.control_bus import create_control_bus
+from esb.admin.endpoints import find_endpoint
 from esb.engine.bus import Bus
 from esb.engine.planner_pool.processes import FORCE_VARIABLE
+from esb.message.ids import NumberedUids
 from esb.testing.harness import Double
 
 thread = asyncio.to_thread
@@ -597,6 +600,31 @@ async def test_a_record_that_the_broker_refuses_is_rejected_alone(kafka: Kafka, 
         await bus.inbound.inject("go", Incoming(body=b"x" * 100_000))
         await until(lambda: count_rows(bus, "delivery WHERE state = 'dead' AND attempts = 1"))
     assert [item.value()[:1] for item in await thread(kafka.read, topic)] == [b"a", b"c", b"d", b"e"]
+
+
+async def test_each_row_of_a_part_has_its_own_id_header_and_outcome(kafka: Kafka, tmp_path: Path) -> None:
+    topic = await topic_with(kafka, max_message_bytes="2000")
+    text = writer(kafka, topic, 'headers = { shop = "{body.shop}" }')
+    text += 'do = [{ read = "json" }, { split = "rows" }, { write = "json" }]\n'
+    rows = [{"n": n, "shop": f"S{n % 2}", "text": "x" * 3000 * (n == 7)} for n in range(40)]
+    async with running(tmp_path, text) as (bus, _):
+        await bus.inbound.inject("go", Incoming(body=json.dumps({"rows": rows}).encode()))
+        await until(lambda: count_rows(bus, "delivery WHERE state = 'dead' AND attempts = 1"))
+        records = await thread(kafka.read, topic, 39)
+        assert await count_rows(bus, "joined WHERE rows = 20") == 1
+        _, file = await bus.store.query(lambda db: db.execute("SELECT min(id), uid FROM message").fetchone())
+        shown = await find_endpoint("GET", "/messages/{id}").run(
+            create_control_bus(bus), {"id": NumberedUids(file, "part").uid(11)}
+        )
+    by_row = {json.loads(record.value())["n"]: record for record in records}
+    assert (len(records), sorted(by_row)) == (39, [n for n in range(40) if n != 7])
+    for n, record in by_row.items():
+        headers = {name: value.decode() for name, value in record.headers()}
+        assert (headers["delivery-id"], headers["shop"]) == (
+            f"{NumberedUids(file, 'part').uid(n + 1)}.out",
+            f"S{n % 2}",
+        )
+    assert f"'partition 0, offset {by_row[10].offset()}'" in str(shown)
 
 
 @pytest.mark.parametrize(
