@@ -3,6 +3,8 @@
 import asyncio
 import sqlite3
 from contextlib import asynccontextmanager, closing
+from functools import partial
+from math import inf
 
 import pytest
 from esb_plugins.adapters.sql.target import TableTarget
@@ -12,6 +14,7 @@ from esb.admin.control_bus import create_control_bus
 from esb.admin.endpoints import find_endpoint
 from esb.admin.held.outdated_watch import OutdatedWatch
 from esb.admin.serializers import to_plain
+from esb.engine.store import retention
 from esb.engine.store.body_rows import BodyRows
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.parts.dividing import divide
@@ -257,3 +260,14 @@ async def test_rows_that_were_refused_before_a_pause_are_tried_again_after_it(tm
         await ask(harness, "POST", "/resume", scope="target", name="db")
         await harness.settled()
     assert len(stock(tmp_path)) == 100 - dead > 0
+
+
+async def test_one_transaction_prunes_a_limited_number_of_rows(tmp_path, monkeypatch):
+    monkeypatch.setattr(retention, "CHUNK_ROWS", 40)
+    async with running(tmp_path, CONFIG.replace('split = "rows"', 'split = "rows", size = 20') + TO_TABLE) as harness:
+        await load(harness, file_of(100))
+        pruned = []
+        for prune in (retention.prune_bodies, retention.prune_journeys):
+            step = partial(prune, route="stock", before=inf, parents=retention.WaitingParents())
+            pruned += [await harness.bus.store.write(step) for _ in range(3)]
+    assert [(item.bodies + item.journeys, item.more) for item in pruned] == [(2, True), (2, True), (1, False)] * 2

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import sqlite3
+from bisect import bisect_left
 from collections.abc import Container, Iterable, Sequence
 from contextvars import ContextVar
 from itertools import accumulate
@@ -57,6 +58,13 @@ def read_rows(db: sqlite3.Connection, message: int) -> int | None:
     """Returns the number of rows that a part counts as; None for any other message."""
     rows: int | None = select_value(db, "SELECT rows FROM joined WHERE message = ?", (message,))
     return rows
+
+
+def take_rows(db: sqlite3.Connection, messages: Sequence[int], limit: int) -> Sequence[int]:
+    """Returns the first of these messages, until the parts among them have `limit` rows."""
+    counts = dict(db.execute(_AMONG, (json.dumps(messages),)).fetchall())
+    totals = list(accumulate(counts.get(message, 0) for message in messages))
+    return messages[: bisect_left(totals, limit) + 1]
 
 
 def read_uids(db: sqlite3.Connection, message: int) -> list[str]:
