@@ -136,7 +136,7 @@ routing_key = "{queue}"
 [map.sale]
 n = 'int(body.n)'
 [route.sales]
-from = {{ file = "in", match = "*.csv", settled = "0s", every = "100ms" }}
+from = {{ file = "{inbox}", match = "*.csv", settled = "0s", every = "100ms" }}
 do = [{{ read = "csv" }}, {{ split = "rows", size = 100, once = "{{body.n}}" }}, {{ map = "sale" }}, {{ write = "json" }}]
 to = ["out"]
 """
@@ -155,13 +155,14 @@ async def read_ids(broker, queue):
     return found
 
 
-async def load_queue_with_kills(broker, queue, bus, rows, kills):
+async def load_queue_with_kills(broker, queue, nodes, inbox, rows, kills):
     """Each file begins with the second half of the one before, and repeats some of its own rows."""
     step = rows // 2
+    bus = nodes[0]
     for number in range(kills + 1):
         numbers = range(number * step, number * step + rows)
         before = await waiting(broker, queue)
-        file = bus.folder / "in" / f"sales{number}.tmp"
+        file = inbox / f"sales{number}.tmp"
         file.write_text("n,shop\n" + "".join(f"{n},A\n" for n in [*numbers, *numbers[::300]]))
         file.rename(file.with_suffix(".csv"))
 
@@ -170,13 +171,14 @@ async def load_queue_with_kills(broker, queue, bus, rows, kills):
 
         await until(has_begun, str(bus.log), seconds=120)
         if number < kills:
-            bus.kill()
-            bus.start()
-            await bus.ready()
+            victim = nodes[number % len(nodes)]
+            victim.kill()
+            victim.start()
+            await victim.ready()
 
     async def has_ended():
         _, status = await bus.ask("/status")
-        return not any(bus.folder.glob("in/*.csv")) and [route["open"] for route in status["routes"]] == [0]
+        return not any(inbox.glob("*.csv")) and [route["open"] for route in status["routes"]] == [0]
 
     await release_until(bus, has_ended, pause=0.2)
     assert await bus.balanced()
@@ -195,11 +197,13 @@ async def test_kills_lose_no_row_for_a_queue_and_give_no_row_a_second_id(broker,
     await publish(broker, queue)
     names = ("one", "two") if is_node else ("one",)
     nodes = [BusProcess(tmp_path / name, env={"ESB_NODE": name}) for name in names]
-    group = f'broker = "amqp://127.0.0.1:{broker.port}"' if is_node else ""
+    group = f'broker = "amqp://127.0.0.1:{broker.port}"\nhomes = true' if is_node else ""
+    inbox = tmp_path / "in"
+    inbox.mkdir()
     async with AsyncExitStack() as stack:
         for node in nodes:
-            (node.folder / "in").mkdir(parents=True)
-            node.table.write_text(TO_QUEUE.format(queue=queue, group=group, port=broker.port))
+            node.folder.mkdir(exist_ok=True)
+            node.table.write_text(TO_QUEUE.format(queue=queue, group=group, port=broker.port, inbox=inbox))
             await stack.enter_async_context(node.running())
-        await load_queue_with_kills(broker, queue, nodes[0], rows, kills)
-        assert await asyncio.to_thread(count_parts, nodes[0])
+        await load_queue_with_kills(broker, queue, nodes, inbox, rows, kills)
+        assert any([await asyncio.to_thread(count_parts, node) for node in nodes])

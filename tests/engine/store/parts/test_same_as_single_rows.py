@@ -242,12 +242,14 @@ class Day:
 
     async def replay(self, path="/replays", **fields):
         name = f"r{len(self.seen)}"
+        began = self.harness.clock.now()
         await self.ask("POST", path, name=name, **fields)
         progress = partial(find_endpoint("GET", "/replays/{name}").run, create_control_bus(self.harness.bus))
         with suppress(NotFound):  # nothing was selected
             while (await progress({"name": name}))["phase"] == "running":
                 await self.harness.advance(1)
-        await self.harness.advance(30)
+        # The number of these seconds depends on the machine, and the ID of the next file has the time.
+        await self.harness.advance(began + 90 - self.harness.clock.now())
         await self.ask("GET", "/replays/{name}", name=name)
 
     async def load_during_pause(self):
