@@ -77,15 +77,15 @@ class KeyOrder:
             self._lines.clear()
             self._expires = time.monotonic() + CACHE_S
         for key, name in product(keys, with_moved(db, self._config, [target])):
-            ages = self._read_newest(db, key, name) if key.name else self._read_line(db, key, name, after=age[0])
+            ages = self._read_newest(db, key, name, age) if key.name else self._read_line(db, key, name, after=age[0])
             if any(other > age for other in ages):
                 return key
         return None
 
-    def _read_newest(self, db: sqlite3.Connection, key: OrderingKey, target: str) -> list[Age]:
+    def _read_newest(self, db: sqlite3.Connection, key: OrderingKey, target: str, asked: Age) -> list[Age]:
         if (key, target) not in self._newest:
             rows = [row for (row,) in db.execute(_KEYED, (key.value, key.name, target)).fetchall()]
-            self._newest[key, target] = sorted(self._without_repeated(target, _read_ages(db, rows, key)))[-1:]
+            self._newest[key, target] = sorted(self._without_repeated(target, _read_ages(db, rows, key, asked)))[-1:]
         return self._newest[key, target]
 
     def _read_line(self, db: sqlite3.Connection, key: OrderingKey, target: str, after: int) -> Iterator[Age]:
@@ -96,10 +96,12 @@ class KeyOrder:
         return self._without_repeated(target, map(age_reader(db), lines.get(key.value, [])[:MAX_AGES]))
 
 
-def _read_ages(db: sqlite3.Connection, messages: Sequence[int], key: OrderingKey) -> Iterator[Age]:
-    """Yields the age of each message. That of a part of many rows is the age of its last row with this business key."""
+def _read_ages(db: sqlite3.Connection, messages: Sequence[int], key: OrderingKey, asked: Age) -> Iterator[Age]:
+    """Yields the age of each message. That of a part of many rows is the age of its last row with this business key,
+    unless the part has the age `asked`: one that cannot be divided does not come after itself.
+    """
     age_of = age_reader(db)
     for message in messages:
         age = age_of(message)
-        index = find_last_with_key(db, message, key.name, key.value)
+        index = None if age == asked else find_last_with_key(db, message, key.name, key.value)
         yield age if index is None else (*age[:-1], index)
