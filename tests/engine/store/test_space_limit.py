@@ -17,8 +17,8 @@ from esb.engine.store.store import Store
 from esb.errors import EsbError
 
 HOUR = 3600.0
-SPACE = 1_613_000
-"""An empty store takes 1000 kB of it, and a quarter is kept for bodies."""
+SPACE = 1_800_000
+"""An empty store takes 1,030 kB of it, and a quarter is kept for bodies."""
 BODY = b"x" * 1000
 ROUTES = {"orders": Retention(), "quiet": Retention()}
 
