@@ -259,13 +259,13 @@ class Conflict(MessageError):
 
 
 class Refusal(EsbError):
-    """`accept` cannot take the message now. The sender still has it and may try again."""
+    """Raised when `accept` cannot take the message now. The sender still has it and may try again."""
 
     code = "A300"
 
 
 class Busy(Refusal):
-    """A limit is reached or the disk is full; `retry_after` is in seconds."""
+    """A refusal because a limit is reached or the disk is full. `retry_after` is in seconds."""
 
     code = "A301"
 

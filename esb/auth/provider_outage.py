@@ -19,7 +19,10 @@ _CODES_OF_CLIENT: Final = ("D413", "D415")
 
 
 class RequestFailed(Unavailable):
-    """A request to a provider has raised `cause`, which may name a time to wait."""
+    """Raised when a request to the provider of a login has failed.
+
+    `cause` is the request's own error, which may name a time to wait.
+    """
 
     def __init__(self, message: str, *, code: str, cause: DeliveryError) -> None:
         super().__init__(message, code=code)
@@ -38,7 +41,10 @@ class ProviderOutage:
 
     @contextmanager
     def remembered(self) -> Iterator[None]:
-        """Wraps a request to the provider. Raises SharedOutage if it is unavailable, or was so a moment ago."""
+        """Wraps a request to the provider, and remembers if the provider is unavailable.
+
+        Raises SharedOutage if it is unavailable, or was so a moment ago.
+        """
         failure = self._failure
         if failure is not None and 0 <= self._clock.now() - self._failed_at < failure.seconds:
             raise SharedOutage(failure, seconds=self._failed_at + failure.seconds - self._clock.now())

@@ -1,4 +1,4 @@
-"""Says where a planned message ends, in words that are equal for equal ends. Pure."""
+"""Describes where a planned message ends: at its targets, or in a final state. Equal ends get equal words. Pure."""
 
 from __future__ import annotations
 
@@ -30,8 +30,9 @@ class Destination(Struct, frozen=True):
     own_reason: str = ""
 
     def without_reason(self) -> Destination:
-        """Returns a copy that says why only by its code, or in the words of the configuration, because any other reason
-        may have a value of the message.
+        """Returns a copy without the text of its reason, which may have a value of the message.
+
+        The copy says why only by its code, or in the words of the configuration.
         """
         return replace(self, why=_name_code(self.code) or self.own_reason)
 

@@ -324,7 +324,10 @@ async def compare_stores(
     changed: frozenset[str],
     files: Collection[str],
 ) -> tuple[Impact, ChangedMessages]:
-    """Compares as `impact_on` does, and also returns the changed messages."""
+    """Compares the last messages of these stores under two configurations.
+
+    Returns the impact, as `impact_on` does, and also the changed messages.
+    """
     chosen = newest_messages(stores, last)
     if before[0].errors:
         return Impact(examined=sum(map(len, chosen.values())), left_out=[NOT_RUNNABLE]), {}

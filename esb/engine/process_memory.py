@@ -56,7 +56,10 @@ def share_heaps_among_threads() -> None:
 
 
 def _set_heap_options(options: Mapping[int, int], *, unless_set: str) -> None:
-    """Does nothing if the environment has that variable or tunes glibc's heap, and with another C library."""
+    """Sets options of glibc's heap with `mallopt`.
+
+    Does nothing if the environment has the variable `unless_set` or tunes glibc's heap, and with another C library.
+    """
     is_set = unless_set in os.environ or "glibc.malloc" in os.environ.get("GLIBC_TUNABLES", "")
     set_option = getattr(ctypes.CDLL(None), "mallopt", None)
     if set_option and not is_set:

@@ -56,8 +56,10 @@ class AdmittedBatch(Struct, frozen=True):
 
 
 def _has_history(delivery: StoredDelivery) -> bool:
-    """Whether a deferral without an attempt would lose something: the count of crashes, the note of a release or of an
-    `ask_first` question, or the id of a batch, which needs all its members due together.
+    """Whether a delivery has state that a deferral without an attempt would lose.
+
+    That state is the count of crashes, the note of a release or of an `ask_first` question, or the id of a batch. A
+    batch needs all its members due together.
     """
     return bool(
         delivery.crashes or delivery.is_released or delivery.question or delivery.maybe_received or delivery.batch

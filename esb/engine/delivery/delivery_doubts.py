@@ -83,7 +83,10 @@ class DeliveryDoubts:
         return held + [(row, error) for row, error in errors if error is not None]
 
     def _hold_released(self, route: str, guess: Guess) -> None:
-        """Parks an UPDATE again that still finds no row. To insist on it would only discard its values."""
+        """Parks a released delivery again if its UPDATE still finds no row.
+
+        To insist on it would only discard its values.
+        """
         if name_doubt(guess.meaning) == NO_ROW:
             self._hold(route, guess)
 

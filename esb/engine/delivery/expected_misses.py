@@ -1,4 +1,7 @@
-"""A "not found" that the asking step expects. It is a response, although its target reports a rejection."""
+"""Turns a "not found" that the asking step expects into a receipt.
+
+It is a response, although its target reports a rejection.
+"""
 
 from __future__ import annotations
 

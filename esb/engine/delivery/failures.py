@@ -94,7 +94,7 @@ class RefusedInBatch(Rejected):
 
     @classmethod
     def of(cls, refusal: Rejected, batch: str) -> RefusedInBatch:
-        """Returns a refusal as that of one delivery in this batch."""
+        """Converts a rejection into the rejection of one delivery in this batch."""
         error = cls(str(refusal), batch)
         error.summary = refusal.summary
         return error
@@ -535,5 +535,8 @@ def _attempt_params(error: BaseException, evidence: bytes, mask: Callable[[str],
 
 
 def _ends_by_default(failure: Failure, age_s: float) -> bool:
-    """Whether a lookup has given up although no policy has limited its time, so that `miss` is no chosen fallback."""
+    """Whether a lookup has given up although no policy has limited its time.
+
+    The step's `miss` is then not a fallback that the user has chosen.
+    """
     return failure.kind == "fault" or age_s > DEFAULT_MAX_AGE

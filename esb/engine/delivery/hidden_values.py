@@ -80,7 +80,10 @@ def without_origin(mask: Mask, rows: Sequence[StoredDelivery]) -> Mask:
 
 
 class Searched(Struct, frozen=True, kw_only=True):
-    """A message as it came in. `root` is the id of the first message, if it was made of another one."""
+    """A message that is searched for hidden values, as it came in.
+
+    `root` is the id of the first message, if it was made of another one.
+    """
 
     route: str
     made: str

@@ -29,7 +29,9 @@ class HoldBackNews(Struct, frozen=True):
 
 
 class HoldBackPeers:
-    """Sends and applies these messages. `find` returns the `HoldBack` of a target, if it runs here.
+    """Sends `HoldBackNews` to the other workers and nodes, and applies the news that they send.
+
+    `find` returns the `HoldBack` of a target, if it runs here.
 
     A lost message costs only a few further requests, so none is repeated.
     """

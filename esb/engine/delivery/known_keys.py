@@ -37,7 +37,9 @@ class KnownKeys:
         self._has_read_store = False
 
     async def look_up(self, lookup: StoredDelivery, sending: Awaitable[Receipt | None], send: Send) -> Receipt | None:
-        """Awaits the attempt of a lookup, and ends the doubt about its "not found" if a known key is still found.
+        """Awaits the attempt of a lookup, and checks a doubtful "not found" by asking for a known key.
+
+        The doubt ends if that key is still found.
 
         Raises Unavailable or Throttled if the request for that key does, so that the lookup is tried again.
         """

@@ -227,13 +227,16 @@ class PrefetchWindow:
         return True
 
     def replace_part(self, number: int) -> None:
-        """Forgets a part that was divided in the store, unless it is under way, and reads its pieces."""
+        """Replaces a part in memory by its pieces, after it was divided in the store.
+
+        A part that is under way stays in memory.
+        """
         if number in self._parts and self._ready.remove(number):
             self._remove((number,))
         self.refresh()
 
     def with_rows_of_parts(self, numbers: Iterable[int]) -> list[int]:
-        """Returns these numbers of rows in memory, and for a part the numbers of all its rows."""
+        """Expands these numbers of rows in memory: the number of a part is replaced by the numbers of all its rows."""
         return [row for number in numbers for row in self._parts.get(number, (number,))]
 
     def has_room_for(self, rows: Sequence[StoredDelivery]) -> bool:

@@ -58,7 +58,10 @@ class _Server:
     """The time by which it can have taken the deliveries that were put off."""
 
     def count_refused_login(self, delivery: StoredDelivery) -> None:
-        """Counts a refusal. A message from before the last answer counts once, because the login works for others."""
+        """Counts a login that this server has refused.
+
+        A message from before the last answer counts once, because the login works for others.
+        """
         if delivery.accepted_at > self.answered_at or delivery.uid not in self.refused_logins:
             self.refused_logins = [*self.refused_logins, delivery.uid][-REFUSED_LOGINS_LIMIT:]
 
@@ -89,7 +92,7 @@ class ServerHealth:
         return any(server.halted_at is not None for server in servers)
 
     def is_halted(self, delivery: StoredDelivery) -> bool:
-        """Whether the server of a delivery is only probed."""
+        """Whether the server of a delivery is halted after failures, so that it gets only probes."""
         return self._find(delivery).halted_at is not None
 
     def count_failures(self, delivery: StoredDelivery) -> int:

@@ -187,7 +187,9 @@ class TargetGroup:
     def decide(
         self, delivery: StoredDelivery, failure: Failure, history: DeliveryHistory, now: float, *, counts: bool = True
     ) -> Disposition:
-        """Decides for another member at once, where that is safe.
+        """Decides what follows a failed attempt at a member of the group.
+
+        Another member is tried at once, where that is safe.
 
         When all were tried, the retry policy decides; one attempt at each member counts as one.
         """

@@ -45,7 +45,10 @@ class TargetLimits(Protocol):
 
 
 class UnlimitedSlots:
-    """Always has a free slot: the number of workers of a lane limits its deliveries already."""
+    """The `Slots` of a bus in one process, which always have a free slot.
+
+    The number of workers of a lane limits its deliveries already.
+    """
 
     processes = 1
 
@@ -64,7 +67,7 @@ class LocalLimits:
         self._clock = clock
 
     def slots(self, spec: TargetSpec, /) -> UnlimitedSlots:
-        """Unlimited: a lane has as many workers as its target's `concurrency`."""
+        """Returns slots without a limit, because a lane has only as many workers as its target's `concurrency`."""
         return UnlimitedSlots()
 
     def token_bucket(self, spec: TargetSpec, /) -> TokenBucket:

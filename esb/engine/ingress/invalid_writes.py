@@ -45,7 +45,9 @@ class InvalidWrites:
         return reply
 
     def _find_refused(self, sent: Sequence[tuple[str, Sequence[str]]]) -> set[str]:
-        """Returns the digests of the refused values, or none if another delivery may have written something.
+        """Returns the digests of the values that the targets of a request have refused.
+
+        Returns none if another delivery may have written something.
 
         A caller corrects and repeats a request after a 400, which would double that write.
         """

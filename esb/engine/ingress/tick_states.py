@@ -24,7 +24,10 @@ class TickSource(Protocol):
     """A source that makes the same message again and again, and waits while the last one is open."""
 
     def follow_ticks(self, read_state: ReadTickState, /) -> None:
-        """Gets the function that returns the state of a tick by its source message ID, or raises StoreError."""
+        """Gives the source a function with which it reads the state of a tick by its source message ID.
+
+        That function may raise StoreError.
+        """
         ...
 
 

@@ -1,4 +1,4 @@
-"""Logs the memory that a start or a change leaves behind, and pauses routes that would read everything again.
+"""Logs the stored state that a start or a change leaves unused, and pauses routes that would read everything again.
 
 Neither makes a start or a change fail.
 """

@@ -33,7 +33,10 @@ class EqualMessages:
         self._arriving: dict[object, tuple[str, Digests]] = {}
 
     def find_problem(self, route: str) -> Problem | None:
-        """Returns the problem that holds such a message of a route, or None if a waiver accepts them."""
+        """Returns the problem that holds a message which two sources of this route have brought.
+
+        Returns None if a waiver accepts such messages.
+        """
         planner = self._planners.current(route)
         if planner is None:
             return None

@@ -1,6 +1,7 @@
-"""The record of which store of one machine has the memory of each route, and which stores had it before.
+"""The record of which store of one machine has the state of each route, and which stores had it before.
 
-All names are stored names. The store of a run without workers has the number 0."""
+All names are stored names. The store of a run without workers has the number 0.
+"""
 
 from __future__ import annotations
 

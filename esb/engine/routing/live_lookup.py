@@ -42,7 +42,11 @@ class LiveLookup:
 
     @property
     def has_empty_key(self) -> bool:
-        """False, because an expression is compiled for all future rows. It calls `accepts_absent_key` when it runs."""
+        """Whether the compiler may assume a row with an empty key.
+
+        It is always False, because an expression is compiled for all future rows.
+        The expression calls `accepts_absent_key` when it runs.
+        """
         return False
 
     def with_columns(self, named: Collection[str]) -> LiveLookup:
@@ -107,7 +111,10 @@ class LiveLookup:
 
 
 def live_lookup_function(lookups: Mapping[str, Lookup | LiveLookup]) -> Callable[..., Any]:
-    """The function `lookup` of a bus. Its expressions ask each SQL lookup whether it accepts an absent key."""
+    """Builds the function `lookup` for the expressions of a bus.
+
+    Its expressions ask each SQL lookup whether it accepts an absent key.
+    """
     function = lookup_function(lookups)
     live = (lookup for lookup in lookups.values() if isinstance(lookup, LiveLookup))
     vars(function)["absent_key_tests"] = {lookup.name: lookup.accepts_absent_key for lookup in live}

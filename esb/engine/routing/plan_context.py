@@ -137,7 +137,7 @@ def with_known_to(trace: bytes, steps: Sequence[str], held_in: str | None = None
 
 
 def as_maybe_right(trace: bytes) -> bytes:
-    """Sets `may_be_right` in an encoded decision log."""
+    """Marks in an encoded decision log that only a person may discard the parked message (`may_be_right`)."""
     return _encode(replace(decode_decisions(trace), may_be_right=True))
 
 
@@ -174,25 +174,25 @@ class PlanListener:
         """Called after each step. `after` is its result or error, or None if its `if` was false."""
 
     def on_waived(self, step: CompiledStep, waivers: Sequence[Waiver]) -> None:
-        """The message broke only contract rules that an operator has waived for it."""
+        """Called when the message has broken only contract rules that an operator has waived for it."""
 
     def on_stopped(self, step: CompiledStep, message: Message) -> None:
-        """Planning stopped in front of a staged step, which runs after the commit."""
+        """Called when planning has stopped in front of a staged step, which runs after the commit."""
 
     def on_turn(self, message: Message, text: str, key: str) -> None:
-        """The route's `order_by`, which has this text, gave the message a key."""
+        """Called when the route's `order_by`, which has this text, has given the message a key."""
 
     def on_cases(self, route: CompiledRoute, scope: MessageScope, taken: Sequence[int]) -> None:
-        """The cases were evaluated; `taken` are the indexes of the true ones."""
+        """Called after the cases were evaluated. `taken` are the indexes of the true ones."""
 
     def on_case_failed(self, route: CompiledRoute, scope: MessageScope, failed: int) -> None:
-        """A case could not be evaluated, which ended the message."""
+        """Called when a case could not be evaluated, which has ended the message."""
 
     def on_choice(self, choice: CompiledChoice, scope: MessageScope, names: Sequence[str]) -> None:
-        """The message chose these of its allowed targets."""
+        """Called when the message has chosen these of its allowed targets."""
 
     def on_delivery(self, message: Message, delivery: NewDelivery) -> None:
-        """A delivery was planned."""
+        """Called after a delivery was planned."""
 
 
 PartPosition = tuple[str | None, int | None, bool]

@@ -10,7 +10,10 @@ from esb.engine.routing.compiled_route import CompiledCase, CompiledChoice, Comp
 
 
 class Served(NamedTuple):
-    """What a case sends: equal values stand for the same deliveries. Only a slip has several `names`."""
+    """Identifies what a case sends to one recipient, or to the stops of one slip.
+
+    Equal values stand for the same deliveries. Only a slip has several `names`.
+    """
 
     names: tuple[str, ...]
     steps: Sequence[Any]

@@ -1,4 +1,7 @@
-"""Evaluates the conditions of steps, which a renamed field must not decide: a filter, an `if`, a decision table."""
+"""Evaluates the conditions of steps: a filter, an `if`, or a decision table.
+
+A renamed field must not decide such a condition.
+"""
 
 from __future__ import annotations
 
@@ -42,8 +45,10 @@ def check_empty_column(program: ExpressionProgram, scope: MessageScope, route: R
 
 
 def _hold(error: MissingField, program: ExpressionProgram, route: RouteSpec, *, is_filter: bool) -> None:
-    """Notes the doubt about the field of this error. Raises MissingField if the route has its own outcome for it.
-    An outcome that drops is only for a filter, because the other conditions do not choose which messages go on.
+    """Notes a doubt because a field without a value has decided a condition.
+
+    Raises MissingField if the route has its own outcome for it. An outcome that drops is only for a filter, because the
+    other conditions do not choose which messages go on.
     """
     assert route.missing is not None
     if not route.allows_empty and (is_filter or route.missing.kind != "drop"):

@@ -62,7 +62,10 @@ class ChunkWriter:
         return progress
 
     async def _find_single_rows(self, planner: Planner, progress: StageProgress) -> Container[int]:
-        """Returns the positions of the rows of a chunk about which the store or another node decides one by one."""
+        """Returns the positions of the rows of a chunk that must not be joined into parts.
+
+        The store or another node decides about these rows one by one.
+        """
         staged = self._context.store.staged
         is_guarded = progress.corrected and not planner.route.row_targets.keys().isdisjoint(staged.list_guarded())
         if is_guarded or progress.shares_keys or self._has_older_nodes() or await staged.is_passed(progress.message):

@@ -80,8 +80,9 @@ class CorrectedAges:
         return replace(chunk, made=made, corrected=corrected)
 
     async def _find_hold(self, file: OpenMessage, bad_rows: Collection[int]) -> str:
-        """Returns the reason for parking the corrections of these rows, or "" unless a target at which the guard cannot
-        judge them has had data since their file.
+        """Returns the reason for parking the corrections of these rows, or "" if they may go on.
+
+        They are parked only if a target at which the guard cannot judge them has had data since their file.
         """
         route = self._planner.route
         targets = set(route.targets)

@@ -23,7 +23,7 @@ StoredItems = Mapping[tuple[GroupKey, int], Sequence[GroupItem] | None]
 
 
 class TooLargeTogether(Exception):
-    """The groups of a batch need too much memory, so its messages must be aggregated one by one."""
+    """Raised when the groups of a batch need too much memory, so that its messages must be aggregated one by one."""
 
 
 def read_stored_items(db: sqlite3.Connection, groups: Sequence[tuple[AggregationGroup, int]]) -> StoredItems:

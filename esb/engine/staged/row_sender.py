@@ -81,7 +81,10 @@ class RowDeliveries(Mapping[int, Delivery]):
         }
 
     def exchange_of(self, at: int) -> Exchange:
-        """The adapter's report on a row; that on the part, if the adapter has taken it as a whole."""
+        """Returns the adapter's report on the row at this position.
+
+        If the adapter has taken the part as a whole, it is the report on the part.
+        """
         return self[at].exchange if "_deliveries" in vars(self) else self.part.exchange
 
     def __getitem__(self, at: int) -> Delivery:
@@ -235,7 +238,7 @@ def _note_receipts(part: StoredDelivery, deliveries: RowDeliveries, results: Map
 
 
 async def _report(row: StoredDelivery, failure: RowFailure) -> Receipt:
-    """Raises the error that a row has had in its part."""
+    """Reports the failure that a row has had in its part, without a new attempt: raises the same error."""
     row.exchange = failure.exchange
     if failure.is_among_good:
         row.values = {**row.values, AMONG_GOOD_KEY: ""}

@@ -351,7 +351,7 @@ def _without_charset(message: Message) -> Message:
 
 
 def _with_charset_of_parts(message: Message) -> Message:
-    """Gives the message the charset of its codec, in which that keeps the bytes of the parts."""
+    """Gives the message the charset of its codec, because the codec keeps the bytes of the parts in that charset."""
     own = ContentType.parse("" if message.codec is None else message.codec.media_type)
     if own.encoding in ("", "utf-8"):
         return _without_charset(message)

@@ -118,7 +118,10 @@ class Backlog:
             del self.full[target]
 
     def _reduce_to_share(self, room: BacklogLimits) -> BacklogLimits:
-        """Returns the limits of a target in the last quarter of the outbox. A limit above the default stays."""
+        """Reduces the limits of a target to its share of the last quarter of the outbox.
+
+        A limit above the default stays.
+        """
         quarter = self._default_limits
         targets = max(len(self._target_limits), 1)
         return BacklogLimits(

@@ -50,7 +50,9 @@ class Evidence(Struct, frozen=True, kw_only=True):
 
 
 async def keep_evidence(store: Store, evidence: Evidence) -> None:
-    """Returns when a piece of evidence is on disk. Of those with one name and subject, the first is kept.
+    """Stores a piece of evidence, and returns when it is on disk.
+
+    Of those with one name and subject, the first is kept.
 
     It is packed, so that no view shows a hidden value in it. Raises StoreError.
     """

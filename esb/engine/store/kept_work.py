@@ -35,7 +35,10 @@ class Kept:
 
     @classmethod
     def outside_cache(cls, result: object) -> Kept:
-        """Returns work for a message that stays in memory. The cache would not use it."""
+        """Wraps a planning result in an entry outside the cache, for a message that stays in memory.
+
+        The cache would not use it.
+        """
         return cls(result, inputs=None, generation=-1, expires=0.0)
 
 

@@ -1,5 +1,8 @@
-"""A store that is a copy is marked until its first start, which gives it a new generation and pauses everything: the
-original may have sent the same deliveries."""
+"""Marks a store that is a restored copy, and prepares its first start.
+
+The copy is marked until that start, which gives it a new generation and pauses everything: the original may have sent
+the same deliveries.
+"""
 
 from __future__ import annotations
 

@@ -31,7 +31,7 @@ class RequestCounts:
         self._is_counting = False
 
     def add(self, request: UnstoredRequest) -> None:
-        """Counts a request whose unfinished work has expired."""
+        """Counts an ended request. Its unfinished work must have expired already."""
         accepted = request.accepted
         ends = tuple([(item.row.target, item.state) for item in request.deliveries])
         self._ended[accepted.route, hour_of(accepted.accepted_at), request.messages[0].state, ends] += 1

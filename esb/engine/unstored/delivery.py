@@ -79,7 +79,7 @@ class UnstoredDelivery(Struct, eq=False):
         return is_call or self.row.maybe_sent or any(map(has_reached_target, self.failed_attempts))
 
     def is_overdue(self, now: float) -> bool:
-        """Whether it still waits although its time is over."""
+        """Whether the delivery still waits although its time is over."""
         return self.state in WAITING_STATES and self.row.expires is not None and self.row.expires <= now
 
     def must_be_sent(self, now: float) -> bool:
@@ -162,4 +162,4 @@ class UnstoredDelivery(Struct, eq=False):
 
 
 def _ignore_outcome(outcome: Settlement, reply: Reply | None) -> None:
-    """Takes the outcome of a delivery that was withdrawn."""
+    """Ignores the outcome of a delivery that was withdrawn."""

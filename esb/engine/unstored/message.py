@@ -54,7 +54,7 @@ class UnstoredMessage(Struct, eq=False):
 
     @property
     def state(self) -> MessageState:
-        """The state that its plan and its deliveries give it."""
+        """The state of the message, which follows from its plan and its deliveries."""
         planned = self.planned
         if planned.stage or planned.state != "open":
             return planned.state
@@ -67,7 +67,10 @@ class UnstoredMessage(Struct, eq=False):
         return STATE_BY_SEVERITY[worst]
 
     def can_be_planned(self, now: float) -> bool:
-        """Whether it is at a stage, and has an outcome to go on with or a request whose time is over."""
+        """Whether planning can continue now.
+
+        The message must be at a stage, and have an outcome to go on with or a request whose time is over.
+        """
         if not self.planned.stage:
             return False
         if self.plan_at is not None:

@@ -38,7 +38,7 @@ WRONG_SECRET: Final = "wrong-secret-4Kp9"
 
 
 class NotOpened(NotTried):
-    """`open` has raised an error that the bus expects."""
+    """Raised when a component cannot be checked, because its `open` has raised an error that the bus expects."""
 
 
 class ComponentTrial:

@@ -116,7 +116,7 @@ def _read_sent(
 
 
 def _divide(sent: Recorded, params: bytes | None, trace: bytes | None) -> list[Recorded]:
-    """Returns the rows of a part of many rows, or else the delivery as it is."""
+    """Divides a recorded part of many rows into one record for each row. Any other delivery is returned as it is."""
     sent_rows = DeliveryRows.of(read_params(params).values)
     own_rows = read_part_rows(trace)
     if sent_rows is None or sent_rows.layout is None or own_rows is None or not sent.body:

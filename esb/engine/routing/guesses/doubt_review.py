@@ -1,4 +1,4 @@
-"""Decides what the doubts of a planned message come to: a hold, or only a line of `esb explain`."""
+"""Decides whether the doubts of a planned message hold it, or only give a line of `esb explain`."""
 
 from __future__ import annotations
 

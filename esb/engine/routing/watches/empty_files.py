@@ -20,13 +20,16 @@ _FILES_WITHOUT_ROWS: Final = ("", "files without rows")
 
 
 class EmptyFile(MessageError):
-    """A file has no rows, although its route has always had some."""
+    """The error for a file without rows, in a route whose files have always had some."""
 
     code = "M289"
 
 
 def check_whole_file(lists: ListWatch, route: CompiledRoute, message: Message) -> EmptyFile | None:
-    """Does `check_rows` for a file that goes to a table without a split. A preview must not teach the route."""
+    """Checks whether a file that goes to a table without a split is unexpectedly empty, as `check_rows` does.
+
+    A preview must not teach the route.
+    """
     tree = None if message.origin is None else message.origin.tree
     rows = tree.get("rows") if isinstance(tree, dict) else tree
     if not (isinstance(rows, list) and file_name(message.source)) or PURPOSE.get().is_preview:

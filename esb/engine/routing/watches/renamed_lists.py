@@ -1,4 +1,4 @@
-"""Tells a list that a sender has renamed from an optional one.
+"""Detects that a sender has renamed a list, and has not just left out an optional one.
 
 A list may be left out of any number of messages, so only another list with its items shows that it has gone.
 """

@@ -94,7 +94,7 @@ class RowNumbers:
     __slots__ = ("_deliveries", "_messages", "next_body", "next_delivery", "next_message")
 
     def __init__(self, body: int = 0, message: int = 0, delivery: int = 0) -> None:
-        """The arguments are the last numbers in use."""
+        """Continues after the given numbers, which are the last ones in use."""
         self.next_body = count(body + 1).__next__
         self._messages = count(message + 1)
         self._deliveries = count(delivery + 1)
@@ -102,7 +102,10 @@ class RowNumbers:
         self.next_delivery = self._deliveries.__next__
 
     def reserve(self, messages: int, deliveries: int) -> tuple[int, int]:
-        """Gives out so many numbers in a row, and returns the first of each kind. No other thread runs within `min`."""
+        """Reserves so many consecutive row numbers for messages and for deliveries, and returns the first of each kind.
+
+        No other thread runs within `min`.
+        """
         return min(islice(self._messages, messages)), min(islice(self._deliveries, deliveries))
 
 

@@ -1,4 +1,7 @@
-"""Runs a query or a change for a person so that it meets only single rows: it divides each part that it asks for."""
+"""Divides parts of many rows on demand, when a person's query or change asks for them.
+
+So the query or the change meets only single rows.
+"""
 
 from __future__ import annotations
 

@@ -109,7 +109,7 @@ def require_alone(db: sqlite3.Connection, messages: Iterable[int], limit: int = 
 
 
 def require_deliveries_alone(db: sqlite3.Connection, deliveries: Iterable[int], limit: int = -1) -> None:
-    """Like `require_alone`, for deliveries."""
+    """Raises RowsJoined if some of these deliveries belong to parts of many rows."""
     if _can_divide():
         _raise_for(find_of_deliveries(db, deliveries, limit))
 

@@ -84,13 +84,16 @@ NEEDS: Final = (LOCAL_DISK, NEW_SQLITE)
 
 
 def list_lacks(folder: Path) -> dict[str, str]:
-    """What is wrong and its cure, by the name of each need that a store in this folder would lack."""
+    """Lists the needs that a store in this folder would lack, by name, each with what is wrong and its cure."""
     lacks = ((need, need.find_lack(folder)) for need in NEEDS)
     return {need.name: f"{lack}. esb cannot start. {need.cure}" for need, lack in lacks if lack}
 
 
 def require_needs(folder: Path) -> None:
-    """Raises UnfitMachine with all that a store in this folder would lack."""
+    """Checks that the machine meets the needs of a store in this folder.
+
+    Raises UnfitMachine with all that the store would lack.
+    """
     if lacks := list_lacks(folder):
         raise UnfitMachine("\n".join(lacks.values()))
 

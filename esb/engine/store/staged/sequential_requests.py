@@ -135,12 +135,15 @@ def failure_of(db: sqlite3.Connection, row: RequestRow) -> Answer:
 
 
 def has_reached_target(attempt: AttemptRecord) -> bool:
-    """`TRIED` for an attempt in memory."""
+    """Whether an attempt has reached its target, which did not simply refuse it.
+
+    It is the test of the query `TRIED`, for an attempt in memory.
+    """
     return attempt.kind not in _REFUSING_CLASSES and attempt.code not in _UNSENT_CODES
 
 
 def may_have_acted(db: sqlite3.Connection, row: RequestRow) -> bool:
-    """Whether the target may have acted all the same: it was reached, and did not simply refuse."""
+    """Whether the target may have acted on a request without a response: it was reached, and did not simply refuse."""
     return (
         bool(row.maybe_sent)
         or requested_route(row.target) is not None

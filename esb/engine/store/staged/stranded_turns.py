@@ -20,8 +20,9 @@ AND {CONFIG_HASH} = ?"""
 
 
 def release_followers(db: sqlite3.Connection, row: int) -> None:
-    """If this message is parked as "no-table", lets the running configuration also plan the later messages of its
-    `order_by` key that the same configuration has accepted.
+    """Lets the running configuration plan the followers of this message, if the message is parked as "no-table".
+
+    Its followers are the later messages of its `order_by` key that the same configuration has accepted.
     """
     config_hash = select_value(db, _LOST_CONFIG, (row,))
     if config_hash:

@@ -49,7 +49,7 @@ _IN_OTHER_STORE: Final = (
 
 
 class _Mark(NamedTuple):
-    """The last arrival of a stored message."""
+    """The entry in the ledger that records the last arrival of a stored message."""
 
     content: bytes
     session: int
@@ -117,7 +117,10 @@ def find_known_digests(transaction: Transaction, source: str, digests: set[bytes
 
 
 def _list_arrivals(pending_writes: Iterable[PendingWrite]) -> list[_Arrival]:
-    """Returns the messages with a sighting. Where a message has an idempotency key, that key decides alone."""
+    """Lists the messages of a batch that a broker has given without an id: those with a `Sighting`.
+
+    Where a message has an idempotency key, that key decides alone.
+    """
     arrivals = []
     for pending_write in pending_writes:
         acceptance = pending_write.acceptance
