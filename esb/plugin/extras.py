@@ -50,8 +50,11 @@ def install_hint(package: str, module: str = "") -> str:
 
 
 def _install_command() -> list[str]:
-    """Names esb's own Python, because the `pip` on the PATH may belong to another. uv creates environments without
-    pip, and the Docker image removes it."""
+    """Returns the command that installs packages for esb's own Python.
+
+    It names that Python, because the `pip` on the PATH may belong to another. uv creates environments without pip, and
+    the Docker image removes it.
+    """
     if PathFinder.find_spec("pip"):  # importlib.util would run a hook of setuptools, which unloads distutils
         return [sys.executable, "-m", "pip", "install"]
     if shutil.which("uv"):

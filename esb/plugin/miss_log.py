@@ -52,7 +52,10 @@ class MissLog:
                     break
 
     def _note_namesake(self, path: TreePath, place: Keys) -> None:
-        """The names above the field may be data, so only the example has them."""
+        """Notes the doubt that a path reaches nothing, while its field stays readable in another place or spelling.
+
+        The names above the field may be data, so only the example has them.
+        """
         meaning = f'{path.text} reaches nothing, and "{place[-1]}" in another place or spelling stays readable'
         note_guess(meaning, f"add its path to {self._step}, or correct {path.text}", is_notice=True)
         found = "body" + "".join(f".{key}" if str(key).isidentifier() else f"['{key}']" for key in place)

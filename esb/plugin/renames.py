@@ -65,7 +65,10 @@ def _find_attribute_hint(error: AttributeError) -> str:
 
 
 def _find_argument_hint(error: TypeError) -> str:
-    """msgspec names an unknown argument of a constructor or of `replace` only in the text of its error."""
+    """Returns the advice for a TypeError about an argument with a former name, or "".
+
+    msgspec names an unknown argument of a constructor or of `replace` only in the text of its error.
+    """
     for interface in _BUILT_BY_PLUGINS:
         for former, present in RENAMED_MEMBERS[interface].items():
             if str(error).endswith((f"Unexpected keyword argument '{former}'", f"has no field '{former}'")):

@@ -71,7 +71,7 @@ class EndWait:
         return "line end" if last_event == "closed" else "end mark"
 
     def lacks_end(self, needed: NeededEnd, name: str, content: bytes | Path) -> bool:
-        """Whether a file must wait. Blocks, and raises OSError."""
+        """Whether a file must wait, because it lacks the end that it needs. Blocks, and raises OSError."""
         match needed:
             case "":
                 return False

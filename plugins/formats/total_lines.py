@@ -173,7 +173,10 @@ class LineWatch:
             note_guess("a row with a single text may be a note", "", rows=GuessedRows((self._count,)))
 
     def _note_notes(self, note_count: int) -> None:
-        """Notes a doubt for the last rows. Its remedy also leaves out the totals right above them."""
+        """Notes a doubt that the last rows of the table are notes, and not rows.
+
+        Its remedy also leaves out the totals right above them.
+        """
         numbers = range(self._count - note_count + 1, self._count + 1)
         foot = (self._foot or 0) + note_count
         whole_foot = foot + (numbers[0] - 1 in self.totals_numbers[-1:])

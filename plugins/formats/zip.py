@@ -35,7 +35,7 @@ class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
 
 class ZipCodec:
-    """The tree has a field for each file, with its content."""
+    """Reads and writes ZIP archives. The tree has a field for each file, with its content."""
 
     wants_types = True
     media_type = "application/zip"

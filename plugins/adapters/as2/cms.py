@@ -43,7 +43,7 @@ _BINARY: Final = pkcs7.PKCS7Options.Binary
 
 @contextmanager
 def _reading() -> Iterator[None]:
-    """Raises Unreadable for each of the errors that the libraries raise for damaged input."""
+    """Turns each error that the libraries raise in the block for damaged input into Unreadable."""
     try:
         yield
     except (ValueError, TypeError, LookupError, AttributeError, RecursionError, UnsupportedAlgorithm) as error:
@@ -106,7 +106,7 @@ def _signature_padding(signer: Any, digest: str) -> padding.AsymmetricPadding:
 
 
 def encrypt(content: bytes, certificate: x509.Certificate) -> bytes:
-    """Encrypts with AES-256."""
+    """Encrypts the content with AES-256 for the owner of the certificate."""
     builder = pkcs7.PKCS7EnvelopeBuilder().set_data(content).add_recipient(certificate)
     return builder.set_content_encryption_algorithm(algorithms.AES256).encrypt(Encoding.DER, [_BINARY])
 

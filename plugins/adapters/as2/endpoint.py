@@ -49,7 +49,10 @@ class Endpoint:
             return error_response(error)
 
     async def _find_handler(self, request: web.BaseRequest, headers: Mapping[str, str]) -> Receive:
-        """Raises RequestRefused for an unknown partner, and Closing for one whose route is stopped."""
+        """Returns the handler for the partner that AS2-From and AS2-To name.
+
+        Raises RequestRefused for an unknown partner, and Closing for one whose route is stopped.
+        """
         names = (unquote_name(headers.get("as2-from", "")), unquote_name(headers.get("as2-to", "")))
         if names not in self.partners:
             await self._report_stranger(names, credentials_of(request, headers).address)
@@ -79,7 +82,10 @@ async def _shared_endpoint(options: As2Source, context: Context) -> Endpoint:
 
 
 async def add_partner(options: As2Source, context: Context) -> Endpoint:
-    """Answers the partner with 503 until its route runs. Raises OptionError when another adapter has the path."""
+    """Registers a partner at the endpoint of its path, and returns that endpoint.
+
+    The partner is answered with 503 until its route runs. Raises OptionError when another adapter has the path.
+    """
     endpoint = await _shared_endpoint(options, context)
     if not endpoint.partners:
         try:

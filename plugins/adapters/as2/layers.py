@@ -73,9 +73,10 @@ def _cms_entity(kind: str, body: bytes) -> Entity:
 
 
 def open_layers(entity: Entity, keyring: Keyring, max_bytes: int) -> Opened:
-    """Takes off the layers. Raises Unreadable, also if the partner has not signed, and TooLarge only if it has.
+    """Takes the layers of S/MIME off a document, and verifies its signature.
 
-    What is within the signature is only decompressed or decrypted: a further signature belongs to the document.
+    Raises Unreadable, also if the partner has not signed, and TooLarge only if it has. What is within the signature is
+    only decompressed or decrypted: a further signature belongs to the document.
     """
     signed = None
     was_encrypted = False

@@ -37,7 +37,7 @@ class Entity(NamedTuple):
 
     @classmethod
     def parse(cls, raw: bytes) -> Entity:
-        """Raises Unreadable."""
+        """Splits the bytes of an entity into its headers and its body. Raises Unreadable."""
         end = _END_OF_HEAD.search(raw, 0, MAX_HEAD_BYTES)
         if end is None:
             raise Unreadable("a MIME part has no end of its headers")

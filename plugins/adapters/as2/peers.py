@@ -50,7 +50,10 @@ def to_pem(identity: Identity) -> bytes:
 
 
 def _exchange_keys(folder: Path) -> tuple[Keyring, dict[str, str]]:
-    """Writes the secret of the bus. Returns the keyring of the partner, and the option with its certificate."""
+    """Makes keys for the bus and for the partner, and writes the secret of the bus.
+
+    Returns the keyring of the partner, and the option with its certificate.
+    """
     bus = make_identity("MILL")
     partner = make_identity("BOLT")
     (folder / "secrets").mkdir(exist_ok=True)

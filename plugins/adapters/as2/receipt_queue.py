@@ -63,7 +63,7 @@ class ReceiptQueue:
         self._has_new = asyncio.Event()
 
     async def add(self, url: str, receipt: Entity) -> None:
-        """Returns when the receipt is on disk. Raises Busy."""
+        """Queues a receipt for sending, and returns when it is on disk. Raises Busy."""
         waiting = WaitingReceipt(url, dict(receipt.headers), receipt.body, self._context.clock.now())
         try:
             self._waiting.append(await self._context.thread(self._write, waiting))
@@ -86,7 +86,7 @@ class ReceiptQueue:
             await self._has_new.wait()
 
     async def _send_until_empty(self) -> None:
-        """Returns when no receipt waits. Meanwhile the status shows a failure."""
+        """Sends the waiting receipts, and tries again until none waits. Meanwhile the status shows a failure."""
         context = self._context
         delay_s = FIRST_DELAY_S
         while self._waiting:

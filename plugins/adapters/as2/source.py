@@ -145,7 +145,10 @@ class As2Receiver:
         return body
 
     def _incoming(self, body: bytes, document: Entity, headers: Mapping[str, str], address: str) -> Incoming:
-        """Makes the message. An invalid one is quarantined, because a receipt only says that it has arrived."""
+        """Converts a partner's document to the message for the bus.
+
+        An invalid one is quarantined, because a receipt only says that it has arrived.
+        """
         them = self._options.them
         message_id = mdn.bare_id(headers["message-id"])
         about = {

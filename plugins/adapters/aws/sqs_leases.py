@@ -81,7 +81,7 @@ class Leases:
 
     @property
     def problem(self) -> str:
-        """Says that the queue keeps the messages whose deletion it confirms, or is empty."""
+        """The text of the problem that the queue keeps messages whose deletion it confirms; "" if it does not."""
         if self._clock.now() >= self._undeleted_until:
             return ""
         return "messages come again and again, although their deletion is confirmed. Check the rights of the user"

@@ -120,7 +120,7 @@ class FileSource:
             await self.waiting.close()
 
     async def _keep_polling(self, accept: Accept) -> None:
-        """Reports the health of the source after each poll."""
+        """Polls the folder again and again, and reports the health of the source after each poll."""
         while True:
             self._handover.stuck_files.clear()
             self._blocked.clear()

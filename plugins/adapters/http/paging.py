@@ -25,7 +25,10 @@ class Doubts(Struct, frozen=True, omit_defaults=True):
     """The forms that an operator has confirmed as empty."""
 
     def with_confirmed(self, forms: Collection[str]) -> Doubts:
-        """Adds forms that mean "no items". No item is missing behind such a page."""
+        """Returns a copy in which these forms of pages are confirmed to mean "no items".
+
+        No item is missing behind such a page.
+        """
         given_up = {form: values for form, values in self.given_up.items() if form not in forms}
         return Doubts(given_up=given_up, confirmed=self.confirmed.union(forms))
 

@@ -74,7 +74,10 @@ def decode_header_text(raw: bytes, label: str, header: str) -> str:
 
 
 def check_text(text: str, header: str) -> str:
-    """Returns a piece of a header. Raises UnreadableHeader if it has letters of a charset that it does not declare."""
+    """Checks a piece of a header, and returns it unchanged.
+
+    Raises UnreadableHeader if it has letters of a charset that it does not declare.
+    """
     if _UNDECLARED.search(text):
         raise UnreadableHeader(header, "")
     return text

@@ -107,7 +107,7 @@ class Publisher:
         )
 
     async def deliver(self, delivery: Delivery) -> Receipt:
-        """Returns when the broker has acknowledged the message."""
+        """Publishes a delivery, and returns when the broker has acknowledged the message."""
         delivery.exchange.is_unsent = True
         message = self._publication(delivery, await delivery.body())
         if delivery.maybe_sent:
@@ -241,7 +241,10 @@ def refusal(header: PassedHeader) -> str:
 
 
 def _response_topic(text: str) -> str:
-    """Returns the response topic unchanged. Raises Rejected if it would make the broker close the connection."""
+    """Checks a response topic, and returns it unchanged.
+
+    Raises Rejected if it would make the broker close the connection.
+    """
     if text:
         fault = topic_fault(text)
         if fault:

@@ -59,7 +59,10 @@ class SourceOptions(ServerOptions, frozen=True, kw_only=True):
 
     @property
     def settled_s(self) -> float:
-        """The time for which each file waits. Without a written `settled` some wait longer (`EndWait`)."""
+        """The seconds for which each file must stay unchanged before it is read.
+
+        Without a written `settled` some wait longer (`EndWait`).
+        """
         return DEFAULT_SETTLED_S if self.settled is None else self.settled
 
     @property

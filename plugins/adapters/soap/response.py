@@ -215,7 +215,8 @@ class ResponseReader:
         return envelope
 
     def _judge(self, response: Response, shown: Response) -> None:
-        """Raises the DeliveryError of a response that its status or an expression such as `ok` refuses.
+        """Judges a response by its status and by expressions such as `ok`, and raises its DeliveryError if they refuse
+        it.
 
         The expressions read `shown` in place of the response.
         """
@@ -241,8 +242,9 @@ class ResponseReader:
             raise _unreadable(response, str(error)) from error
 
     def _of_fault(self, fault: Fault, envelope: SoapEnvelope, response: Response) -> Receipt:
-        """Raises the delivery error for a fault, or returns a receipt if the fault counts as "delivered" or "not
-        found".
+        """Turns a SOAP fault into the outcome of the delivery.
+
+        Returns a receipt if the fault counts as "delivered" or "not found", and else raises the delivery error.
         """
         outcome = classify_fault(fault, response, self._operation.faults, self._options)
         if outcome != "delivered" and outcome != "not found":

@@ -52,8 +52,11 @@ _PARSER: Final = Parser()
 
 
 class Repair(NamedTuple):
-    """What was needed to parse a response. `change` describes a change to its content. `wrong_byte` has the place of a
-    byte that is not in its encoding: the response then has U+FFFD for letters, and only its structure is reliable."""
+    """The repairs that were needed to parse a response.
+
+    `change` describes a change to its content. `wrong_byte` has the place of a byte that is not in its encoding: the
+    response then has U+FFFD for letters, and only its structure is reliable.
+    """
 
     change: str = ""
     wrong_byte: str = ""

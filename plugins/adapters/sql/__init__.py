@@ -215,7 +215,10 @@ def _traits(options: SqlTarget) -> list[Trait]:
 
 
 def _zone_traits(options: SqlSource | SqlTarget) -> list[Trait]:
-    """Only SQLite may lack its zone on a bus outside UTC: for other databases `esb check` asks for it."""
+    """Returns the trait "unzoned times" for an SQLite database without `time_zone`.
+
+    Only SQLite may lack its zone on a bus outside UTC: for other databases `esb check` asks for it.
+    """
     return ["unzoned times"] if kind_of(options.sql) == "sqlite" and options.time_zone is None else []
 
 

@@ -112,7 +112,10 @@ class Column(Struct, frozen=True):
 
 
 def without_empty(columns: Sequence[Column], named: Sequence[Sequence[Any]]) -> list[Column]:
-    """Returns the columns, of which those have no empty string whose names are in the rows `named` of a catalogue."""
+    """Returns the columns, with `lacks_empty` set for each that has no empty string.
+
+    The rows `named` of a catalogue have the names of these columns.
+    """
     names = {row[0] for row in named}
     return [replace(column, lacks_empty=True) if column.name in names else column for column in columns]
 

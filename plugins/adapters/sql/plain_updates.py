@@ -44,7 +44,10 @@ class PlainUpdate(Struct, frozen=True):
 
 
 def find_plain_update(sql: str, kind: Kind) -> PlainUpdate | None:
-    """Parses a statement. Returns None for any other, such as an UPDATE that is guarded by `version < :version`."""
+    """Parses a statement as an UPDATE of one table whose WHERE only compares columns with parameters by `=`.
+
+    Returns None for any other, such as an UPDATE that is guarded by `version < :version`.
+    """
     nodes = nodes_of(sql, kind)
     words = [node.word for node in nodes]
     if words[:1] != ["UPDATE"] or "SET" not in words or "WHERE" not in words or {"FROM", ";"} & set(words[:-1]):

@@ -161,8 +161,11 @@ def subscribe_headers(client: Client, kind: Kind, name: str) -> dict[str, str]:
 
 
 def reply_headers(client: Client, reply_to: str) -> dict[str, str]:
-    """The destination for a `reply-to`. Artemis passes on that of a JMS client as `temp-queue://NAME`, but does not
-    understand this form. With a type it would make a lasting queue in place of a temporary one that is gone."""
+    """Returns the headers that address a reply to this `reply-to`.
+
+    Artemis passes on that of a JMS client as `temp-queue://NAME`, but does not understand this form. With a type it
+    would make a lasting queue in place of a temporary one that is gone.
+    """
     found = _JMS_ADDRESS.fullmatch(reply_to) if is_artemis(client) else None
     if found is None:
         return {"destination": reply_to}

@@ -188,7 +188,7 @@ class RowReader:
         return self._count_if_bad(self._make_row(record))
 
     def _count_if_bad(self, row: Row | BadRow) -> Row | BadRow:
-        """Returns the row. An invalid one is counted, and the first error is kept."""
+        """Counts a row if it is invalid, and keeps the first error. Returns the row."""
         if type(row) is BadRow:
             self.first_fault = self.first_fault or row.error
             self._bad_count += 1

@@ -68,7 +68,10 @@ def describe_findings(findings: Sequence[Problem], kind: str) -> Iterator[Segmen
 
 
 def _order(item: SegmentProblem) -> tuple[int, bool, str, bool]:
-    """Findings with the same key share a note. A missing segment follows the segment whose number it has."""
+    """Returns the key by which findings are sorted and grouped.
+
+    Findings with the same key share a note. A missing segment follows the segment whose number it has.
+    """
     return item.position.segment, _is_absent(item), item.position.tag, bool(item.position.element)
 
 
@@ -77,7 +80,10 @@ def _is_absent(item: SegmentProblem) -> bool:
 
 
 def _segment_note(item: SegmentProblem, kind: str) -> Segment:
-    """For a missing segment EDIFACT names the segment before it, and X12 the place where it is expected."""
+    """Builds the UCS, IK3 or AK3 that reports a faulty segment.
+
+    For a missing segment EDIFACT names the segment before it, and X12 the place where it is expected.
+    """
     position = item.position
     code = _SEGMENT_CODES.get(item.breach, _INVALID_SEGMENT).of(kind)
     if kind == "contrl":
@@ -88,7 +94,10 @@ def _segment_note(item: SegmentProblem, kind: str) -> Segment:
 
 
 def _element_note(item: SegmentProblem, kind: str) -> Segment:
-    """EDIFACT counts the tag as the first element, and X12 does not."""
+    """Builds the UCD, IK4 or AK4 that reports a faulty element.
+
+    EDIFACT counts the tag as the first element, and X12 does not.
+    """
     position = item.position
     code = _ELEMENT_CODES.get(item.breach, _INVALID_VALUE).of(kind)
     element = position.element + 1 if kind == "contrl" else position.element

@@ -173,7 +173,10 @@ class FixedCodec:
         return {name: _as_text(value) for name, value in fields.items()}
 
     def _restore_records(self, records: Iterable[RawRecord]) -> Iterator[RawRecord]:
-        """The numbered records. A rejected line that was put back loses the line number and the reason behind it."""
+        """Yields the numbered records, and restores each rejected line that was put back.
+
+        Such a line loses the line number and the reason behind it.
+        """
         widths = {record.width for record in self._records.values()}
         for line, raw, has_end in records:
             if len(raw) not in widths and b"line " in raw:

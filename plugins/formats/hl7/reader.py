@@ -217,7 +217,7 @@ class BatchReader:
         self._last = name
 
     def finish(self) -> None:
-        """Raises DecodeError when the last of several batches has no end."""
+        """Checks the envelope at the end of the body. Raises DecodeError if the last of several batches has no end."""
         if self.envelope and 0 < len(listed(self.envelope.get("BTS"))) < self._batches:
             raise DecodeError("the last batch has no BTS. The file seems to be cut off")
 

@@ -54,7 +54,7 @@ _ROW_PLACE: Final = re.compile(r"body\.rows\[(\d+)\]\.?")
 
 
 class _UnclearTime(Exception):
-    """The offset of a time in the export is a guess."""
+    """Raised when the offset of a time in the export is a guess, so that the export begins again with a `problem`."""
 
 
 class Export:
