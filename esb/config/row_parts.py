@@ -9,7 +9,10 @@ from esb.config.specs.targets import TargetSpec
 
 
 def list_part_targets(config: Config, route: RouteSpec) -> frozenset[str]:
-    """Returns the names of these targets. A row that has any other effect than deliveries to them stays alone."""
+    """Returns the names of the targets that get the rows of this route's split in parts of many.
+
+    A row that has any other effect than deliveries to them stays alone.
+    """
     split = find_split(route)
     if split is None or part_size(route) == 1 or _needs_single_rows(config, route) or split.options.keep != "all":
         return frozenset()

@@ -19,7 +19,7 @@ from esb.message.xml.element_text import TEXT_KEY, operand_text
 
 
 class EmptyInOrder(MissingField):
-    """An empty value has made `<` or `>` false, and 0 in its place might not."""
+    """The error for an empty value that has made `<` or `>` false, where 0 in its place might not."""
 
     def __init__(self, place: str) -> None:
         super().__init__(f"{place} has no value", place=place)

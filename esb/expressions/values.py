@@ -65,7 +65,10 @@ class Optional:
         self.value = value
 
     def __getitem__(self, key: Any) -> Optional:
-        """`optional.field`: none when either is absent. Raises TypeError when the value has no fields."""
+        """Reads `optional.field`, which is none when either is absent.
+
+        Raises TypeError when the value has no fields.
+        """
         value = self.value
         if not self.has_value:
             return self

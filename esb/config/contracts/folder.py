@@ -32,8 +32,10 @@ class ContractFolder:
     def __init__(
         self, folder: Path, environment: Environment | None = None, compiled: CompiledSchemas | None = None
     ) -> None:
-        """Opens no file yet. `environment` compiles the rules of field lists and must know `RULE_VARIABLES`. Schemas
-        are taken from `compiled` and added to it, since a large one takes much time and memory.
+        """Prepares the loading of contracts from `folder`, and opens no file yet.
+
+        `environment` compiles the rules of field lists and must know `RULE_VARIABLES`. Schemas are taken from
+        `compiled` and added to it, since a large one takes much time and memory.
         """
         self.folder = folder
         self._environment = environment or Environment(variables=RULE_VARIABLES)

@@ -92,7 +92,10 @@ def _orders_parts(route: RouteSpec) -> bool:
 
 
 def _find_awaited(gaps: Sequence[OrderGap]) -> AwaitedWork:
-    """Returns the least that the next message must wait for, so that a fault at one target stalls no other."""
+    """Returns which work of a message the next message of its key must wait for.
+
+    It is the least that closes these gaps, so that a fault at one target stalls no other.
+    """
     if not all(gap.target.keeps_order for gap in gaps):
         return "all"
     return "keyed" if any(gap.is_shared for gap in gaps) else "plan"

@@ -97,9 +97,9 @@ def _gaps_of(config: Config, route: RouteSpec) -> Iterator[OrderGap]:
 
 
 def _is_beside_order(target: TargetSpec, targets: Sequence[TargetSpec]) -> bool:
-    """Whether the one sequence of a source is not meant for a target without an order.
+    """Whether a target without an order need not keep the single sequence of its source.
 
-    That target only inserts rows, or another one of the route needs the sequence.
+    That is so if the target only inserts rows, or if another target of the route needs the sequence.
     """
     return ("rows" in target.traits and "broker" not in target.traits) or any(other.keeps_order for other in targets)
 

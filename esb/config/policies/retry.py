@@ -113,7 +113,10 @@ class Failure(Struct, frozen=True):
 
 
 class DeliveryHistory(Struct, frozen=True):
-    """The delivery so far. `attempts` includes the failed one. `age` is in seconds since acceptance, without pauses."""
+    """The attempts and the age of a delivery, by which a retry is decided.
+
+    `attempts` includes the failed one. `age` is in seconds since acceptance, without pauses.
+    """
 
     id: str
     attempts: int
@@ -127,7 +130,7 @@ class RetryAt(Struct, frozen=True):
 
 
 class Dead(Struct, frozen=True):
-    """Make it a dead letter: no further attempt without an operator."""
+    """The decision to make a delivery a dead letter: there is no further attempt without an operator."""
 
     reason: str
 

@@ -54,5 +54,5 @@ class Waiver(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     place: Place
 
     def has_ended(self, today: date) -> bool:
-        """Whether its last day is before this one."""
+        """Whether the last day of the waiver is before `today`."""
         return self.until is not None and self.until < today

@@ -143,7 +143,7 @@ class SourceSpec(ComponentSpec, frozen=True, kw_only=True, dict=True):
 
     @cached_property
     def marks(self) -> Marks:
-        """The fingerprints by which the register recognises it."""
+        """The fingerprints by which the register recognises this source after a change of the configuration."""
         kind = self.component.name
         address = (kind, self.name or (self.main_value, self.locations))
         options = (kind, self.name, self.options, self.auth)

@@ -240,7 +240,7 @@ class TemplateSpec(Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def parts(self) -> dict[str, Mapping[str, Any]]:
-        """The sections that it makes, by their kind."""
+        """The sections that the template makes, by their kind."""
         parts = {"connection": self.connection, "target": self.target, "route": self.route}
         return {kind: values for kind, values in parts.items() if values}
 

@@ -98,7 +98,10 @@ class ColumnReader:
         return Respelling("a list", head + STARTS_WITH + " | ".join(chain.from_iterable(groups)))
 
     def _split_prefix(self, prefix: str) -> list[str]:
-        """The prefixes that one is probably meant to be: several only if they are codes of one length."""
+        """Splits a prefix such as `50 51` into the prefixes that are probably meant.
+
+        It is split only if the parts are codes of one length.
+        """
         parts = _LOOSE_SEPARATOR.split(prefix)
         are_digits = "".join(parts).isdecimal() and (self._has_number_ranges or self._has_digit_codes)
         are_letters = all(map(_SHORT_CODE.fullmatch, parts)) and len(parts[0]) == self._code_letters

@@ -20,7 +20,7 @@ _is_split_number: Final = re.compile(r"\s*-?[\d.]*\d,\d{1,3}\s*").fullmatch
 
 
 def find_faulty_cells(row: CsvRecord, *, is_too_long: bool) -> dict[int, str]:
-    """Describes the fault of each such cell of a row, by its index.
+    """Finds the cells of a row whose values were destroyed, and describes the fault of each by its index.
 
     In a row that `is_too_long`, a number such as `12,50` without quotes has shifted the cells from there on.
     """

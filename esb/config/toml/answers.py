@@ -11,7 +11,10 @@ from esb.errors import format_answers
 
 
 def offer_answers(answers: Sequence[Answer], section: str) -> str:
-    """Offers lines to add. `section` says where the line belongs, such as "the target"."""
+    """Formats the answers to a finding as a hint with lines to add.
+
+    `section` says where the line belongs, such as "the target".
+    """
     return format_answers(f"add one of these lines to {section}", answers)
 
 

@@ -85,7 +85,10 @@ def _find_address(config: Config, row: RowSpec | None) -> str:
 
 
 def _shorten(cell: Any) -> str:
-    """A long cell, such as a certificate, gets a hash, because two of them may begin alike."""
+    """Quotes a cell for the description of a change, and shortens a long one.
+
+    A long cell, such as a certificate, gets a hash, because two of them may begin alike.
+    """
     text = " ".join(str(cell).split())
     if len(text) <= MAX_CELL_CHARS:
         return f'"{text}"'

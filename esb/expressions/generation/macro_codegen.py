@@ -84,7 +84,10 @@ def _loop_body(compiler: MacroCompiler, head: str, names: Mapping[str, str]) -> 
 
 
 def _searching_loop(compiler: MacroCompiler, node: Macro) -> str:
-    """`all` and `exists`: the loop stops at the item that decides. An error is raised only when no item decides."""
+    """Generates the loop of `all` or `exists`, which stops at the item that decides.
+
+    An error is raised only when no item decides.
+    """
     result = compiler.new_name("r")
     error = compiler.new_name("x")
     held = compiler.new_name("r")
@@ -112,7 +115,10 @@ def _searching_loop(compiler: MacroCompiler, node: Macro) -> str:
 
 
 def _folding_loop(compiler: MacroCompiler, node: Macro) -> str:
-    """`reduce` gives the last result, `accumulate` the result after each item."""
+    """Generates the loop of `reduce` or `accumulate`.
+
+    `reduce` gives the last result, `accumulate` the result after each item.
+    """
     so_far = compiler.new_name("v")
     results = compiler.new_name("r")
     head, names, _ = _loop_head(compiler, node)
@@ -125,7 +131,10 @@ def _folding_loop(compiler: MacroCompiler, node: Macro) -> str:
 
 
 def _collecting_loop(compiler: MacroCompiler, node: Macro) -> str:
-    """`map`, `filter`, `exists_one`, `transformList`, `transformMap`, `transformMapEntry`."""
+    """Generates the loop of a macro that collects or counts items.
+
+    These are `map`, `filter`, `exists_one`, `transformList`, `transformMap` and `transformMapEntry`.
+    """
     result = compiler.new_name("r")
     head, names, operand = _loop_head(compiler, node)
     start = {"exists_one": "0", "transformMap": "{}", "transformMapEntry": "{}"}.get(node.name, "[]")

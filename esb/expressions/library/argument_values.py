@@ -16,7 +16,10 @@ NUMBER_OR_TEXT: Final = "string|int|uint|double|decimal"
 
 
 def text_argument(value: Any, function: str, argument: int = 0) -> str:
-    """A single value as `string()` writes it; null is an empty text. Raises TypeMismatch."""
+    """Converts an argument that is a single value to a text, as `string()` writes it.
+
+    Null is an empty text. Raises TypeMismatch.
+    """
     if isinstance(value, str):
         return value
     if isinstance(value, (bytes, list, tuple, Mapping, Optional, TypeName)):
@@ -25,7 +28,7 @@ def text_argument(value: Any, function: str, argument: int = 0) -> str:
 
 
 def count_argument(value: Any, function: str, least: int = 0) -> int:
-    """A whole number from `least` on, also from `"5"` or 5.0. Raises ExpressionError."""
+    """Converts an argument to a whole number from `least` on, also from `"5"` or 5.0. Raises ExpressionError."""
     if type(value) is int and least <= value <= INT_MAX:
         return value
     number = value if type(value) is int else decimal_of_file(None, value)

@@ -119,7 +119,10 @@ def format_number(scope: Any, value: Any, pattern: Any, mark: Any = ".", separat
 
 
 def _number_formatter(pattern: Any, mark: Any = ".", separator: Any = None) -> Callable[[Any, Any], str]:
-    """`format_number` with these arguments, as a function of the scope and the value. Raises ExpressionError."""
+    """Returns `format_number` with these arguments bound ahead of time, as a function of the scope and the value.
+
+    Raises ExpressionError.
+    """
     form = parse_pattern(text_argument(pattern, "formatNumber", 1))
     _check_mark(mark)
     between = {".": ",", ",": "."}[mark] if separator is None else text_argument(separator, "formatNumber", 3)

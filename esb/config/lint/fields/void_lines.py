@@ -18,7 +18,10 @@ _XML_NAMES: Final = FormatNames(is_xml=True, has_prefixes=True)
 def find_void_lines(
     contract: str, paths: Sequence[TreePath], body: BodyState, steps: Sequence[StepSpec]
 ) -> Iterator[Advice]:
-    """Yields E375 for each line that no such body has a value for. `steps` are all steps of the route."""
+    """Yields E375 for each line of a field list that can check nothing, because this body never has a value for it.
+
+    `steps` are all steps of the route.
+    """
     has_row_lines = any("rows" in path.keys[:2] for path in paths)
     for written in paths:
         path = written.with_steps(written.steps[1:]) if written.keys[:1] == ("body",) else written
@@ -49,7 +52,10 @@ def _fault_of_names(path: TreePath, body: BodyState) -> str:
 
 
 def _fault_of_rows(path: TreePath, body: BodyState, steps: Sequence[StepSpec], *, has_row_lines: bool) -> str:
-    """A field list without any line about `rows` is reported as a whole."""
+    """Says why a line does not fit the body because it has or lacks the prefix `rows.`; else "".
+
+    A field list without any line about `rows` is reported as a whole.
+    """
     is_about_rows = path.keys[0].partition("/")[0] == "rows"
     if body.has_only_rows:
         is_void = has_row_lines and not is_about_rows

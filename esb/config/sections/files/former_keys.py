@@ -23,7 +23,10 @@ STRICT_KEY: Final = "strict"
 
 
 def rename_former_keys(values: dict[str, Any]) -> None:
-    """Renames these keys and values in the parsed values of one stored file, and removes the keys of forms."""
+    """Gives the keys and values of earlier releases their present names, in the parsed values of one stored file.
+
+    It also removes the keys of forms.
+    """
     for template in _find_tables(values, ("template", ANY_NAME)):
         for key in FORM_KEYS:
             template.pop(key, None)

@@ -139,8 +139,10 @@ class RouteTemplates:
         return values.convert(given, kind, place, self._diagnostics) is not None
 
     def _expand_route(self, name: str, value: Any) -> Any:
-        """A plain route as it is; a route of a template written out. None when that is impossible, which is
-        reported."""
+        """Writes out a route that uses a template, and returns a plain route as it is.
+
+        If that is impossible, it reports the reason and returns None.
+        """
         if not isinstance(value, Mapping) or TEMPLATE_KEYS.isdisjoint(value):
             return value
         place: Place = ("route", name)

@@ -125,7 +125,10 @@ class RowParts:
 
 
 def _copy_section(merged: Mapping[str, Any], key: str) -> dict[str, Any]:
-    """The loader reports a value that is no section."""
+    """Returns a copy of the section under this key, or {} if there is none.
+
+    The loader reports a value that is no section.
+    """
     return dict(merged[key]) if isinstance(merged.get(key), Mapping) else {}
 
 

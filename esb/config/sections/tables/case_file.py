@@ -80,7 +80,7 @@ class CellPositions:
         return True
 
     def has_header(self, path: Place) -> bool:
-        """A CSV file has no TOML headers."""
+        """Returns False, because a CSV file has no TOML headers."""
         return False
 
     def position(self, path: Place, *, key: bool = False) -> tuple[int, int]:

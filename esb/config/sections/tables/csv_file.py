@@ -420,7 +420,10 @@ class CsvFile:
 
 
 def decode_table(data: bytes, encoding: str | None) -> str:
-    """The text of a file. A byte order mark counts more than the option: the next user may save otherwise."""
+    """Decodes the file of a table to its text.
+
+    A byte order mark counts more than the option `encoding`, because the next user may save the file otherwise.
+    """
     text = decode_declared(data, marked_encoding(data) or str(encoding or "utf-8"))
     if "\0" in text:
         line = text.count("\n", 0, text.index("\0")) + 1
