@@ -167,7 +167,7 @@ def parse_integer(value: str | None) -> int | None:
 
 
 def parse_limit(request: Limited, default: int) -> int:
-    """The limit of a list. Raises BadRequest."""
+    """Returns the number of entries that a request for a list allows, or the default. Raises BadRequest."""
     if "limit" not in request:
         return default
     limit = request["limit"]

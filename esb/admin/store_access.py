@@ -90,7 +90,10 @@ class StoreAccess(Struct, frozen=True, kw_only=True):
 
 
 def query_on_rows(run: Run, divide_part: Divide) -> Query:
-    """Returns a `Query` that divides the parts of many rows whose single rows a query function asks for."""
+    """Returns a `Query` whose functions can read single rows of a split.
+
+    It divides a part of many rows when a function asks for one of them.
+    """
 
     async def query(call: Callable[..., T], /, *arguments: Any, **options: Any) -> T:
         return await run_on_rows(run, divide_part, lambda db: call(db, *arguments, **options))
@@ -128,7 +131,10 @@ def _access_by(reader: StoreReader, data: Path) -> StoreAccess:
         return reader.query(call)
 
     async def divide_part(part: int) -> None:
-        """Fails beside a running bus, which may have the part in memory."""
+        """Divides a stored part of many rows in the store of a stopped bus.
+
+        It fails beside a running bus, which may have the part in memory.
+        """
         transaction = commit_offline(data, partial(divide, message=part), SystemClock().now())
         reader.reopen()
         bodies.remove(transaction.removed_files)

@@ -192,7 +192,10 @@ def _fill_path(path: str, request: Mapping[str, Any]) -> tuple[str, dict[str, An
 
 
 def _query_pairs(fields: Mapping[str, Any]) -> list[tuple[str, str]]:
-    """Each name with its value. A list has its name once for each item."""
+    """Converts the fields of a request to the names and values of a query string.
+
+    A list has its name once for each item.
+    """
     return [
         (name, "1" if item is True else str(item))
         for name, value in fields.items()

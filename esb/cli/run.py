@@ -313,7 +313,10 @@ async def _run_bus(
 
 
 async def _refuse_messages_after(stopping: asyncio.Event, bus: Bus) -> None:
-    """Lets a stop take effect during the start too, so that no source opens when other workers have ended."""
+    """Makes the bus refuse new messages as soon as a stop is requested.
+
+    This lets a stop take effect during the start too, so that no source opens when other workers have ended.
+    """
     await stopping.wait()
     bus.store.is_draining = True
 

@@ -103,7 +103,10 @@ def _replace_invalid(error: CommandError, file: Path | None, use_last_good: bool
 
 
 class NoFallback(CommandError):
-    """The configuration on disk is not used for a `reason`, and this release cannot run the last good one."""
+    """Ends a start that has no configuration to run.
+
+    The configuration on disk is not used for a `reason`, and this release cannot run the last good one.
+    """
 
     def __init__(self, reason: str, last_good: Config, next_step: str) -> None:
         error = last_good.errors[0]

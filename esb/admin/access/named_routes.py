@@ -118,7 +118,10 @@ async def of_own_backlog(limit: Limit, request: Fields) -> Collection[str]:
 
 
 async def of_shown_target(limit: Limit, request: Fields) -> None:
-    """Raises Forbidden unless one of the caller's routes sends to the requested target."""
+    """Checks that the caller may see the requested target.
+
+    Raises Forbidden unless one of the caller's routes sends to the requested target.
+    """
     _check_shown_target(limit, request["name"])
 
 

@@ -222,8 +222,10 @@ async def in_message(limit: Limit, request: Fields, response: Fields) -> Fields:
 
 
 async def in_explanation(limit: Limit, request: Fields, response: Fields) -> Fields:
-    """Raises Forbidden if the response is about a message of another route. This checks the message that the handler
-    has found, however it has read the ID.
+    """Checks the caller's right for the route of an explained message, and returns the response unchanged.
+
+    Raises Forbidden if the response is about a message of another route. This checks the message that the handler has
+    found, however it has read the ID.
     """
     if not limit.covers([response["route"]]):
         raise limit.refuse("the route of this message")

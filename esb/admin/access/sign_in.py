@@ -38,7 +38,7 @@ _PAGE_ADDRESS: Final = re.compile(r"/(ui/[!-~]*|\?[!-~]*)?")
 
 
 class SignInForm(Struct, frozen=True):
-    """The values of the form. `page` is opened after the sign-in."""
+    """The values that the sign-in form shows. `page` is opened after the sign-in."""
 
     error: str
     page: str

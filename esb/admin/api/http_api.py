@@ -186,7 +186,10 @@ class AdminApi:
 
     @web.middleware
     async def _guard_request(self, request: web.Request, handler: Any) -> web.StreamResponse:
-        """Checks the host. Every error becomes problem+json or a page, without internal details."""
+        """Checks the host name of a request, runs its handler, and turns errors into responses.
+
+        Every error becomes problem+json or a page, without internal details.
+        """
         try:
             if self._hosts and re.sub(r":\d*$", "", request.host).lower() not in self._hosts:
                 raise web.HTTPMisdirectedRequest(reason="this host name is not in [bus] admin_hosts")

@@ -342,8 +342,10 @@ def with_open_admin(running: Config, earlier: Config) -> Config:
 
 
 def _for_rollback(running: Config, earlier: Config, name: str) -> Config:
-    """The earlier configuration with the admin address that is open now. Raises ConfigError when other settings need a
-    restart."""
+    """Prepares an earlier configuration for a rollback, by giving it the admin address that is open now.
+
+    Raises ConfigError when other settings need a restart.
+    """
     config = with_open_admin(running, earlier)
     if problems := find_restart_problems(running, config, {}):
         hint = f"put its earlier value back into the file, restart the bus, then run esb rollback {name[:12]}"
@@ -401,7 +403,10 @@ async def apply_config(
         return
 
     async def sealed() -> None:
-        """From here on a killed bus starts again with this configuration."""
+        """Commits the change: saves the configuration as the last good one, and writes the history.
+
+        From here on a killed bus starts again with this configuration.
+        """
         if bus.config.hash != plan.before:
             raise PlanOutdated("another configuration was applied in the meantime. Run esb plan again")
         await bus.parts[RotatedSecrets].record()

@@ -1,4 +1,7 @@
-"""The canary in a plan. Each apply starts it again from its file, so its results are part of the effect."""
+"""Finds the canary that belongs to the plan of a configuration change.
+
+Each apply starts the canary again from its file, so its results are part of the effect.
+"""
 
 from __future__ import annotations
 

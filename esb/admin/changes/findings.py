@@ -17,7 +17,10 @@ from esb.plugin.registry import Registry
 
 
 async def require_answers(config: Config, registry: Registry) -> list[Problem]:
-    """Raises ConfigError with all blocking findings that have no answer. Returns the warnings that remain."""
+    """Checks that each blocking finding of a configuration has an answer.
+
+    Raises ConfigError with all blocking findings that have no answer. Returns the warnings that remain.
+    """
     if config.snapshot_folder is not None:
         return []
     written = config.written
@@ -26,7 +29,7 @@ async def require_answers(config: Config, registry: Registry) -> list[Problem]:
 
 
 def require_table_answers(edited: Config, running: Config) -> None:
-    """Raises ConfigError with the blocking findings that the edit of a table brings.
+    """Checks that the edit of a table brings no new blocking findings. Raises ConfigError with the new ones.
 
     After a rollback the running configuration may have others, which the editor of a table cannot answer.
     """

@@ -24,8 +24,10 @@ log = logging.getLogger("esb.config")
 
 
 async def import_holds(bus: Bus) -> None:
-    """A new store takes over the legal holds of the others. It is new until it has a history, so this runs before
-    `import_history`."""
+    """Copies the legal holds of the other workers' stores into a new store.
+
+    A store is new until it has a history, so this runs before `import_history`.
+    """
     if (await bus.store.query(config_history.read_last_change))[0]:
         return
     if found := await asyncio.to_thread(_read_other_holds, bus.cluster.workers.folder, bus.config):

@@ -59,7 +59,7 @@ class PlanErrors(TypedDict):
 
 
 def make_plan(request: PlanJob) -> MadePlan | PlanErrors:
-    """The plan, or the reasons why there is none."""
+    """Loads the requested configuration, and returns the plan of the change, or the reasons why there is none."""
     file = Path(request.file)
     if request.environment is not None:
         os.environ[ENVIRONMENT_VARIABLE] = request.environment

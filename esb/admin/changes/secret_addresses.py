@@ -107,7 +107,10 @@ class RotatedSecrets:
 async def merge_access(
     running: tuple[Config, Registry], earlier: tuple[Config, Registry], restore: Collection[str] = ()
 ) -> tuple[Config, list[str]]:
-    """Returns the result of `keep_access`, in which the location of a secret goes back together with its host."""
+    """Gives an earlier configuration the present users, keys and limits of access.
+
+    Returns the result of `keep_access`. The location of a secret goes back together with its host.
+    """
     config, kept = await asyncio.to_thread(keep_access, running[0], *earlier, restore)
     with_host = set(await _find_moved_with_host(running, earlier)).intersection(kept)
     if not with_host:
@@ -191,7 +194,7 @@ def _read_stores(config: Config) -> list[Histories]:
 
 
 def _is_new(stores: Sequence[Histories], address: str, secret: SecretHistory) -> bool:
-    """Whether an address has only got other values than the present one of a secret."""
+    """Whether the present value of a secret is new to an address, which has only got other values so far."""
     is_known = any(address in item.fingerprints for histories in stores for item in histories.values())
     is_readable = address in secret.fingerprints
     return is_known and is_readable and not any(_has_got(histories, address, secret) for histories in stores)
@@ -233,7 +236,10 @@ def _group_addresses(config: Config, uses: Sequence[LoginUse]) -> dict[str, froz
 
 
 async def _observe(config: Config, uses: Sequence[LoginUse]) -> Histories:
-    """Reads the secrets of these uses, and returns a history for each that has only the present."""
+    """Reads the secrets of these uses, and returns a history for each.
+
+    Each history has only the present addresses and fingerprints.
+    """
     names = {place: name for name, place in config.secrets.items()}
     secrets = Secrets(config.secrets, config.folder)
 

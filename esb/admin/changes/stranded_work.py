@@ -32,7 +32,10 @@ class StrandedWork(TypedDict):
 
 
 def count_stranded_work(config: Config, registry: Registry) -> list[StrandedWork]:
-    """Counts that work in all stores, by route. Raises StoreError."""
+    """Counts the open groups and waiting messages whose stored configuration this release cannot run.
+
+    It counts in all stores, by route. Raises StoreError.
+    """
     groups = Counter[tuple[str, str]]()
     messages = Counter[tuple[str, str]]()
     for store in find_stores(config.data_folder).values():

@@ -118,7 +118,7 @@ def describe_total(report: UpdateReport) -> str:
 
 
 def describe_findings(report: UpdateReport) -> list[tuple[str, list[Example], int]]:
-    """For each finding its words, its examples, and the number of further deliveries."""
+    """Describes each finding of a report: returns its words, its examples, and the number of further deliveries."""
     forms = (
         (REPLACED, "with {}"),
         (PARKED, "parked ({})" if report["is_update"] else "to be parked ({})"),

@@ -10,13 +10,16 @@ if TYPE_CHECKING:
 
 
 def describe_counts(counts: Counts) -> str:
-    """Returns a text such as "2 arrived, 1 waiting, 1 held again". It leaves out the last two if they are 0."""
+    """Formats the counts of outcomes, such as "2 arrived, 1 waiting, 1 held again".
+
+    It leaves out the last two if they are 0.
+    """
     others = {"waiting": counts["waiting"], "held again": counts["held"]}
     return ", ".join([f"{counts['arrived']} arrived", *(f"{count} {word}" for word, count in others.items() if count)])
 
 
 def describe_targets(counts: OutcomeCounts) -> list[str]:
-    """One line for each target, unless the total says the same."""
+    """Returns a line with the counts of outcomes for each target, unless the total says the same."""
     by_target = counts["by_target"]
     is_plain = len(by_target) < 2 or not (counts["waiting"] or counts["held"])
     return [] if is_plain else [f"at {item['target']}: {describe_counts(item)}" for item in by_target]

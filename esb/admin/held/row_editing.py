@@ -144,7 +144,10 @@ def _quoted_pattern(form: CsvForm) -> str:
 
 
 def _split_records(text: str, form: CsvForm) -> Iterator[Record]:
-    """The records that are not empty. A cell with wrong quotes ends at the next delimiter."""
+    """Splits a CSV text into records, and yields those that are not empty.
+
+    A cell with wrong quotes ends at the next delimiter.
+    """
     plain = f"[^{re.escape(form['delimiter'])}\r\n]"
     pattern = re.compile(f"(?P<cell>{_quoted_pattern(form)}(?!{plain})|{plain}*)(?P<end>\r\n|.|\\Z)", re.DOTALL)
     cells = []
@@ -175,8 +178,10 @@ def _quote(value: str, form: CsvForm) -> str:
 def _find_column(
     error: Mapping[str, Any], paths: Sequence[str], columns: Sequence[str], values: Sequence[str]
 ) -> int | None:
-    """The column that an error has as its place or names. Else the only one that has the value which the error quotes,
-    or that the failing expression reads by its `paths`.
+    """Finds the index of the column that an error is about.
+
+    This is the column that the error has as its place or names. Else it is the only one that has the value which the
+    error quotes, or that the failing expression reads by its `paths`.
     """
     named = _list_columns([str(error.get("place", "")), *list_named_paths(error["message"])], columns)
     if named:

@@ -53,7 +53,10 @@ _FIELD_STARTS: Final = ("body.", "body[", "header.", "local.", "map.")
 
 
 class Trouble(Struct, frozen=True, kw_only=True):
-    """The facts behind a reason. `field` is the place of the error, and `rule` is that of `name_rule`."""
+    """The facts behind the reason of a message or delivery, without any of its values.
+
+    `field` is the place of the error, and `rule` is that of `name_rule`.
+    """
 
     cause: Cause = ""
     code: str = ""

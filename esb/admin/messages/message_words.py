@@ -187,7 +187,7 @@ def describe_dropped(item: DroppedItem) -> str:
 
 
 def summarize_dropped(items: Sequence[DroppedItem]) -> list[str]:
-    """One warning for all these items; none without any."""
+    """Returns one warning for all released items that have ended unsent, or [] if there are none."""
     others = f" (and {len(items) - 1} more)" if len(items) > 1 else ""
     return [describe_dropped(items[0]) + others] if items else []
 

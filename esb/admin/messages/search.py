@@ -259,7 +259,10 @@ async def _is_past_last_page(control: ControlBus, search: Search) -> bool:
 
 
 async def _collect(control: ControlBus, search: Search, limit: int, redactor: Redactor) -> SearchPage:
-    """One page of messages. It reads one more row, to find out whether there is a next page."""
+    """Collects one page of the messages that a search finds.
+
+    It reads one more row, to find out whether there is a next page.
+    """
     deadline = monotonic() + TIME_LIMIT_S
     hits: list[Hit] = []
     while True:
@@ -377,7 +380,10 @@ def merge_searches(responses: Sequence[MemberResponse]) -> Sequence[MemberRespon
 
 
 def _join_pages(responses: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
-    """One page of a search. Where one member knows the key, the text matches of the others are left out."""
+    """Joins the search results of several workers or nodes into one page.
+
+    Where one member knows the key, the text matches of the others are left out.
+    """
     by_key = any(item["by_key"] for item in responses)
     pages = [item for item in responses if item["by_key"] == by_key]
     limit = responses[0]["limit"]

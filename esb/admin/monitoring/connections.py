@@ -87,7 +87,7 @@ async def read_connection_states(control: ControlBus) -> list[ConnectionStatus]:
 
 
 def _list_successes(control: ControlBus) -> list[tuple[str, str]]:
-    """Components, each with a time at which its system has responded or sent a message."""
+    """Lists pairs of a component and a time at which its system has responded or sent a message."""
     bus = control.bus
     if bus is None:
         return []
@@ -98,7 +98,7 @@ def _list_successes(control: ControlBus) -> list[tuple[str, str]]:
 
 
 async def read_connections(control: ControlBus) -> list[ConnectionStatus]:
-    """All connections, also unused ones."""
+    """Describes all `[connection.NAME]` sections for the status, also unused ones."""
     config = control.config
     if not config.connections:
         return []

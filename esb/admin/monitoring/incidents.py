@@ -320,7 +320,9 @@ def _of_problems(status: BusStatus) -> Iterator[Incident]:
 
 
 def _name_messages(problem: ProblemJson) -> str:
-    """Returns the suffix ".
+    """Names the messages that a problem affects, as a suffix for its reason.
+
+    The suffix is ". It affects 3 messages: ...", or "" if the problem affects fewer than two.
 
     It affects 3 messages: ..." for the reason of a problem; "" if it affects fewer than two.
     """

@@ -34,12 +34,15 @@ Item = TypeVar("Item", bound=HeldItem)
 
 
 def read_seen(db: sqlite3.Connection) -> str:
-    """Returns this store's entry of `seen`. Read it before the items, so that it covers none that is not shown."""
+    """Reads this store's highest mark of held items, and returns it as an entry of `seen`.
+
+    Call it before reading the items, so that the mark covers none that is not shown.
+    """
     return format_seen(db, select_value(db, "SELECT coalesce(max(mark), 0) FROM held_mark"))
 
 
 def format_seen(db: sqlite3.Connection, mark: int) -> str:
-    """Returns this store's entry of `seen` for a mark. Notices and drift have marks of their own."""
+    """Formats a mark as this store's entry of `seen`: `STORE:MARK`. Notices and drift have marks of their own."""
     return f"{select_value(db, _STORE)}:{mark}"
 
 

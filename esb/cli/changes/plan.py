@@ -203,7 +203,10 @@ def make_upgrade_plan(file: Path | None, last: int) -> UpgradePlan:
 
 
 def _needs_lines(findings: list[str], impact: ImpactJson) -> bool:
-    """Whether this version would not start, or would stop a message that the earlier one has passed."""
+    """Whether the configuration must be edited before the upgrade.
+
+    That is so if this version would not start, or would stop a message that the earlier one has passed.
+    """
     return bool(findings or impact["counts"]["fails"])
 
 
