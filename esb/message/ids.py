@@ -62,7 +62,7 @@ class NumberedUids:
 
     @staticmethod
     def after(uid: str, distance: int) -> str:
-        """Returns the uid whose number is so much higher than that of this one."""
+        """Returns the uid whose number is higher by `distance` than that of `uid`."""
         return f"{uid[:24]}{int(uid[24:], 16) + distance:012x}"
 
     @staticmethod

@@ -110,7 +110,10 @@ def _read_text(path: Path) -> bytes:
 
 
 async def find_companions(bus: Bus) -> Path | None:
-    """Does what `stage_companions` does, and reads the disk only after a rollback or a promotion."""
+    """Returns a folder with the contracts, stylesheets and lookups that a draft gets, or None for those on disk.
+
+    It calls `stage_companions`, and reads the disk only after a rollback or a promotion.
+    """
     if not (await read_superseded(bus)).configs:
         return None
     return await asyncio.to_thread(stage_companions, bus.config, await read_disk_state(bus))

@@ -50,6 +50,9 @@ def _read_pieces(file: Path | None, uid: str, unmask: str | None) -> dict[str, E
 
 
 def _file_name(piece: EvidenceFile) -> str:
-    """Returns a name of its own for each piece. A document that was sent again with other content has two."""
+    """Returns a unique file name for a signed document or receipt.
+
+    A document that was sent again with other content has two names.
+    """
     name = re.sub(r"[^\w.-]", "-", piece["name"])
     return f"{name}.{piece['id'][:8]}.eml"

@@ -163,7 +163,10 @@ class PageRequest:
         return self.posted.fields
 
     def describe_origin(self, label: str) -> str:
-        """The hidden field that leads from a form with this button back to its page."""
+        """Returns the value of the hidden field that leads from a form back to its page.
+
+        `label` is the text of the form's button.
+        """
         page = self.posted.origin.page if self.request.method == "POST" else self.request.raw_path
         return FormOrigin(page, label, self.login).encode()
 

@@ -71,7 +71,10 @@ class PostedForm(Struct, frozen=True):
 
     @property
     def origin(self) -> FormOrigin:
-        """The origin as the browser says it. An address that is no page of this site is left out."""
+        """The page and the button that the form came from, as the browser states them.
+
+        An address that is no page of this site is left out.
+        """
         given = dict(parse_qsl(self.first(ORIGIN_FIELD)))
         page = given.get("page", "")
         return FormOrigin(page if is_page_address(page) else "", given.get("label", ""), given.get("login", ""))

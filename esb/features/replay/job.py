@@ -80,7 +80,7 @@ async def open_planning(control: ControlBus, request: Mapping[str, Any]) -> Asyn
 
 
 class Ended(Exception):
-    """The replay cannot go on."""
+    """Ends a replay that cannot go on, with its final phase and a note."""
 
     def __init__(self, phase: Phase, note: str = "") -> None:
         self.phase = phase

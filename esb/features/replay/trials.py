@@ -81,7 +81,7 @@ def select_items(db: sqlite3.Connection, request: Mapping[str, Any], limit: int)
 
 
 def read_reached(db: sqlite3.Connection, request: Mapping[str, Any]) -> tuple[float, int, bool] | None:
-    """Returns how far the replay has come in this store whose rest a request selects."""
+    """Returns how far an earlier replay has come in this store, for a request that selects its rest."""
     earlier = read_run(db, request["rest_of"]) if request.get("rest_of") else None
     return None if earlier is None else earlier.reached
 

@@ -19,7 +19,9 @@ _USE_SUFFIX: Final = ".used"
 
 
 def delete_former_rows(data: Path, in_use: Sequence[DatabaseLookup], now: float) -> None:
-    """Notes that these lookups are in use, and deletes the files that were not for a long time. Blocks. Raises OSError.
+    """Deletes the saved rows of SQL lookups that have not been used for a long time.
+
+    It first notes that these lookups are in use. Blocks. Raises OSError.
 
     Nothing is deleted while a lookup has no rows, because its former query may be the right one.
     """

@@ -1,4 +1,7 @@
-"""The words for a clash. Commands that only ask the bus use them, so this module loads no response type."""
+"""Describes a clash, which is a conflict in the merge of two versions of a table.
+
+Commands that only ask the bus use this module, so it loads no response type.
+"""
 
 from __future__ import annotations
 

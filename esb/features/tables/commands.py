@@ -246,7 +246,7 @@ def review(draft: str, file: Path | None, as_json: bool, **fields: Any) -> None:
 
 
 def _confirm(file: Path | None, draft: str, revision: int | None, question: str) -> int:
-    """Shows the review and asks. Returns the revision that the person has seen."""
+    """Shows the review of a draft, and asks the user to confirm. Returns the revision that the person has seen."""
     found: Review = _call(file, "GET", "/tables/review", draft=draft)
     with redirect_stdout(sys.stderr):
         print_response(found, False, output.print_review)

@@ -126,7 +126,7 @@ async def _merge_edits(control: ControlBus, request: EditRequest, table: Table, 
 
 
 def _with_rows(content: DraftRows, rows: Sequence[Row]) -> DraftRows:
-    """Gives a draft the rows of a merge with it. Those without an ID get a new one."""
+    """Returns the content of a draft with the rows that a merge has given. A row without an ID gets a new one."""
     unused = count(content.next_id)
     numbered = [(id or next(unused), cells) for id, cells in rows]
     return DraftRows(content.columns, content.base, numbered, next(unused))

@@ -196,7 +196,10 @@ class _Trial:
         return replace(route, missing=None) if is_waived else route
 
     def list_choices(self, typed: Mapping[str, str]) -> dict[Given, _Choice]:
-        """The choice for the usual form of each value, and then those that another form would give."""
+        """Returns which rows are chosen for the typed values.
+
+        The choice for the usual form of each value comes first, and then those that another form would give.
+        """
         forms = {name: self._list_forms(item, typed.get(name, "").strip()) for name, item in self._programs.items()}
         usual = {name: found[0] for name, found in forms.items()}
         first = self._choose(usual)
@@ -226,7 +229,10 @@ class _Trial:
         return [as_text] if _PADDED.match(text) else [as_text, as_number]
 
     def _list_empty_forms(self, program: ExpressionProgram) -> list[_Form]:
-        """An expression such as `default(body.kg, 0)` has a value without its field."""
+        """Returns the forms that a value can have if the person has typed nothing for it.
+
+        An expression such as `default(body.kg, 0)` has a value without its field.
+        """
         with suppress(MessageError, ExpressionError):
             value = value_or_null(program, self._scope)
             if value is not None:

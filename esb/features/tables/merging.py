@@ -21,7 +21,10 @@ MAX_COMPARED_PAIRS: Final = 250_000
 
 
 class Merged(Struct, frozen=True):
-    """The result of a merge. A row that the other version has keeps its ID from there, and the rest have 0."""
+    """The rows and the clashes that result from merging two versions of a table.
+
+    A row that the other version has keeps its ID from there, and the rest have 0.
+    """
 
     rows: list[Row]
     clashes: list[Clash]

@@ -20,7 +20,7 @@ MAX_SEARCHED_CONFIGURATIONS: Final = 20
 
 
 async def read_contents(control: ControlBus, table: Table, change: str) -> tuple[bytes, bytes]:
-    """The file before and after a change. Raises NotFound."""
+    """Reads a table's file as it was before and after a change. Raises NotFound."""
     contents = await control.query(history.read_content, table.name, change)
     if contents is None:
         raise NotFound(f"{table.name} has no change {change!r:.40}, or its rows are no longer stored")

@@ -32,7 +32,7 @@ class _Pair(Struct, frozen=True, kw_only=True):
 
     @property
     def rank(self) -> tuple[int, bool, bool]:
-        """Sorts the likeliest pair first."""
+        """The sort key that puts the likeliest pair first."""
         return self.differing, not self.is_beside, not self.is_opposite
 
     @property

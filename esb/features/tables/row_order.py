@@ -88,7 +88,7 @@ def _interleave(first: Ordering, second: Ordering, first_ids: list[int], second_
 
 
 def find_contested(first: Ordering, second: Ordering) -> set[int]:
-    """Returns the rows whose place keeps the orders of the two sides from both holding."""
+    """Returns the IDs of the rows about whose place the orders of the two sides conflict."""
     order = weave_orders(first, second)
     moved = first.moved | second.moved
     common = first.places.keys() & second.places.keys()

@@ -38,7 +38,10 @@ async def _wait_for_sources_of(group: WorkerGroup, number: int) -> None:
 
 
 async def wait_for_own_sources(bus: Bus, request: SourcesEndedRequest) -> bool:
-    """Answers the request of another worker. Returns whether the sources of this one have ended."""
+    """Waits for the sources of this worker to end, and returns whether they have.
+
+    It answers the request of another worker, and waits only briefly unless this worker stops too.
+    """
     tasks = [state.task for state in bus.inbound.sources if state.task is not None]
     if not tasks:
         return True

@@ -108,7 +108,9 @@ class JoinedLines:
         return self._headers[key]
 
     def _letters_with(self, data: bytes, csv: CsvLines) -> str | None:
-        """Returns the result of `ascii_or_utf_8` for the file with this data; None as long as it does not matter.
+        """Finds out whether the file is ASCII, UTF-8 or neither once this data is added.
+
+        Returns the result of `ascii_or_utf_8`, or None as long as it does not matter.
 
         Raises UnicodeError if a file without a byte order mark would mix UTF-8 with another encoding.
         """

@@ -15,7 +15,10 @@ _REMEDY: Final = "correct the cell in the table"
 
 
 class FaultyCell(TypedText):
-    """The text of such a cell. `fault` says where it is, and what has happened to it."""
+    """The text of a cell of a lookup or decision table that has lost its value, such as `#N/A`.
+
+    `fault` says where it is, and what has happened to it.
+    """
 
     __slots__ = ("fault",)
     fault: str

@@ -32,7 +32,10 @@ class CallerKeys:
         self.groups: Mapping[str, RouteGroup] = dict.fromkeys(group.routes, group)
 
     def has_key(self, route: str, messages: Sequence[Incoming]) -> bool:
-        """Whether a message has a key that counts. That of a request which only reads does not."""
+        """Whether one of the messages has an idempotency key that sends it to the route's home.
+
+        The key of a request that only reads does not count.
+        """
         reading = self._readings[route]
         return any(message.once is not None and not reading.applies_to(message.about) for message in messages)
 

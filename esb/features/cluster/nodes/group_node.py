@@ -369,7 +369,10 @@ class GroupNode:
                     await self.mark.write()
 
     def add_lane(self, lane: Lane) -> None:
-        """Attaches a lane. While the bus runs, it also declares its queues and starts to publish."""
+        """Connects the new dispatcher (lane) of a target to this node.
+
+        While the bus runs, it also declares its queues and starts to publish.
+        """
         self._attach_lane(lane)
         if not self._is_started:
             return

@@ -1,4 +1,7 @@
-"""Reads the folders, polls and queues of a route with a home only there. Their input waits while the home is down."""
+"""Runs the sources that read folders, polls and queues only on the home node of their route, if it has one.
+
+Their input waits while the home is down.
+"""
 
 from __future__ import annotations
 

@@ -152,7 +152,10 @@ class Membership:
                 self.member_list.apply_notice(notice)
 
     async def run(self) -> None:
-        """Runs until cancelled, then broadcasts that this node stops."""
+        """Runs the control channel, sends heartbeats, and asks the other nodes for their releases.
+
+        When it is cancelled, it broadcasts that this node stops.
+        """
         async with asyncio.TaskGroup() as group:
             group.create_task(self._control_channel.run(), name="control line")
             group.create_task(self._send_news_regularly(), name="news")

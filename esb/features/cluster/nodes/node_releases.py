@@ -17,7 +17,10 @@ class NodeReleases:
         self._stating: set[str] = set()
 
     def record_heartbeat(self, heartbeat: NodeHeartbeat, *, has_returned: bool) -> None:
-        """Notes the stated release. A node that connects or was away may have been upgraded, and is asked again."""
+        """Notes the release that a node states in its heartbeat.
+
+        A node that connects or was away may have been upgraded, and is asked again.
+        """
         if heartbeat.release:
             self._by_node[heartbeat.node] = heartbeat.release
             self._stating.add(heartbeat.node)

@@ -199,7 +199,10 @@ class SentDeliveries:
     def _pass_to_request(
         self, settlement: Settlement, on_outcome: Callable[[Settlement, Reply | None], None]
     ) -> asyncio.Future[SettlementResult]:
-        """Gives an outcome to the request in memory that waits for it, and that saves it with its record."""
+        """Gives the outcome of a delivery to the request in memory that waits for it.
+
+        The request saves the outcome with its record.
+        """
         delivery = settlement.delivery
         self.unmark_sent(delivery)
         window = self._windows.get(delivery.target)

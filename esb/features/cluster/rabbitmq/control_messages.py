@@ -68,5 +68,5 @@ encode = msgspec.msgpack.Encoder().encode
 
 
 def decode(kind: type[S], data: bytes) -> S:
-    """Decodes a message. Raises DecodeError for other content and for a newer version."""
+    """Decodes a control message of this kind. Raises DecodeError for other content and for a newer version."""
     return decode_versioned(msgspec.msgpack.Decoder(kind).decode, data, kind.__name__.lower(), VERSION)

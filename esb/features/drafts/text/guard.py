@@ -142,7 +142,9 @@ def _to_claims(
 
 
 def guard_draft(file: Path, registry: Registry, on_disk: Mapping[str, str], draft: Mapping[str, str]) -> None:
-    """Raises ConfigError if a draft names programs, code, secrets or files that the files on disk do not allow.
+    """Checks that a draft names only the programs, code, secrets and files that the files on disk allow.
+
+    Raises ConfigError otherwise.
 
     The texts are also checked without the environment's overlay, which could cover a value that applies elsewhere.
     """

@@ -337,7 +337,10 @@ def describe_draft(row: Mapping[str, Any]) -> str:
 
 
 def search_file(content: ContentSearch, path: Path) -> ContentMatch:
-    """Searches any file. Raises OSError, and EsbError when it cannot be decrypted."""
+    """Searches a file of any kind for the sought value, and decrypts the file if necessary.
+
+    Raises OSError, and EsbError when it cannot be decrypted.
+    """
     from esb.features.cluster.rabbitmq.encrypted_frames import FrameCipher
 
     if path.parent.name == DEAD_FRAMES_FOLDER:

@@ -174,7 +174,11 @@ class ChangeHistory:
         return explained
 
     def _find_cause(self, case: _Case, span: Span) -> CausingChange:
-        """Returns the cause of a span. A message that differs by its own configuration has a span without changes."""
+        """Returns the cause of a difference within a span of the history.
+
+        The cause is a configuration change, or new rows of SQL lookups. A message that differs by its own configuration
+        has a span without changes.
+        """
         if span != (case.start, case.start) or not case.refreshed:
             return self._causes[span]
         times = read_row_times(self._control.config)

@@ -1,4 +1,4 @@
-"""A job of the process, and the samples that it remembers."""
+"""A job for the workbench's trial process, and the samples that this process remembers."""
 
 from __future__ import annotations
 
