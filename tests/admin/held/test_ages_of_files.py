@@ -359,11 +359,12 @@ async def test_rows_of_other_records_do_not_outdate_a_corrected_row(tmp_path, jo
         assert set((await list_states(shop))[before:]) == {"delivered"}
 
 
-async def test_corrected_rows_stay_joined_for_a_target_that_does_not_overwrite(tmp_path):
+async def test_the_new_rows_of_a_corrected_file_are_joined_for_a_target_that_does_not_overwrite(tmp_path):
+    """A and B are linked to their bad rows, so each has its own delivery. C has one from the first file."""
     async with open_shop(tmp_path, "", SIZE) as shop:
         await shop.send("A,ask B,ask C,1")
-        await shop.send("A,1 B,1 C,1 D,1 E,1")
-        assert (len(shop.prices()), await list_states(shop)) == (5, ["delivered"] * 2)
+        await shop.send(" ".join(f"{sku},1" for sku in "ABCDEFGHIJKLMNOPQRST"))
+        assert (len(shop.prices()), await list_states(shop)) == (20, ["delivered"] * 4)
 
 
 async def test_a_refused_row_that_each_poll_finds_starts_no_search_for_newer_values(tmp_path, monkeypatch):
