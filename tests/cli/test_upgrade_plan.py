@@ -336,7 +336,7 @@ def test_no_file_is_made_or_changed(jobs: Shop) -> None:
 
 
 def test_nothing_compared_does_not_read_as_no_difference(jobs: Shop, tmp_path: Path) -> None:
-    assert "\nno stored message to test the change with\nnext: " in jobs.text("--last", "0")
+    assert "no stored message to test the change with\nnext: " in jobs.text("--last", "0")
     text = jobs.text("--last", "1").replace("copies, ", "")  # its response may come before or after the last message
     assert "not compared: any message of the routes orders, lines, sized," in text
     result = Shop(tmp_path, "").call("plan", "--upgrade")

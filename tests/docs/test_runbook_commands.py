@@ -119,7 +119,6 @@ shows as wrong, no target and no group of that name, no other plan, no table bef
 whole table, nothing that breaks the rule of a page, no lookup, notice or connection of that name, no subscription, no target that is compared, no
 document of another shop, no other environment and no library, a restore over the store that is there, and a broker where there is none."""
 NOT_HERE = {
-    **dict.fromkeys(("esb dead", "esb parked", "esb quarantine"), "the upgrade page names what replaces them"),
     "esb run": "the bus runs; every other test of documents begins with it",
     "esb run -f routes.toml": "the same",
     "esb run --broker amqp://...": "needs a broker; tests/features/cluster and `make demo-rabbit` run it",
@@ -151,8 +150,7 @@ NOT_HERE = {
     "esb run --switch-env": "starts a bus; tests/cli/test_other_environment.py types it",
     "esb check --env test": "needs a file for that environment; tests/features/sql_lookups gives a lookup its rows so",
     "esb test --env test": "the same",
-    "esb held waive ID --rule has_rows --why REASON": "needs a held file without rows; the tests of M289 accept one",
-    'esb held waive ID --rule has_rows --why "it lists only changes"': "the same",
+    'esb held waive ID --rule has_rows --why "it lists only changes"': "the tests of M289 accept a file without rows",
     "esb held discard --group NAME --why REASON": "needs returned messages; test_returned_messages.py discards them",
     "esb evidence ID FOLDER": "needs a document that went by AS2; test_openas2.py exports one",
     "esb evidence invoice=4711 proof": "the same",

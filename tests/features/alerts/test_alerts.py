@@ -371,7 +371,7 @@ async def test_silence_counts_only_within_the_hours_of_a_feed() -> None:
         status = await read_status(bus.control, {})
         assert needs_attention(status)
         assert next_command(status) == "esb messages --route orders"
-        assert [item.concerns(status["routes"][0]) for item in list_incidents(status)] == [True]
+        assert [item.component for item in list_incidents(status)] == ["source.orders"]
         assert await bus.events(12 * HOUR) == [], "the evening does not resolve it"
         await bus.send()
         assert await bus.events() == ["ops resolved source.orders"]

@@ -241,7 +241,7 @@ CASES = 'cases = [{ when = "body.id == 2", to = ["wms", "archive"] }, { otherwis
 
 def with_tables(folder: Path) -> str:
     """A split with `size` into real tables, which log each write. A double would get the rows one by one."""
-    config = with_step('{ split = "body", size = 10 }')
+    config = with_step('{ split = "body", size = 3 }')
     for name in TABLES:
         config = config.replace(f'memory = "{name}"', f'sql = "sqlite:///{name}.db"\ntable = "orders"\nupsert = "id"')
         with closing(sqlite3.connect(folder / f"{name}.db")) as db:
@@ -274,7 +274,7 @@ async def test_each_row_of_a_part_goes_its_own_way(tmp_path: Path, is_waiting: b
         await process(plant)
         await plant.resume()
         erp, wms, archive = [await written(plant, tmp_path, name) for name in TABLES]
-        assert erp == (["1A1", "5001B2"] if is_waiting else ["1WRONG", "2WRONG", "5001B2", "1A1"])
+        assert erp == (["5001B2", "1A1"] if is_waiting else ["1WRONG", "2WRONG", "5001B2", "1A1"])
         assert (wms, archive) == (["2A1"], ["1A1", "2A1", "5001B2"])
         assert await preview(plant) == ({} if is_waiting else {"wrong": {"erp": 1}})
 

@@ -146,8 +146,9 @@ class Site:
         assert await self.bus.balanced()
 
     async def reasons(self) -> list[str]:
-        """The reasons for all that esb holds."""
-        return [item["reason"] for kind in HELD_KINDS for item in (await self._ask(f"/held/{kind}/show"))["letters"]]
+        """The reasons for all that esb holds, each with the place of its row."""
+        items = [item for kind in HELD_KINDS for item in (await self._ask(f"/held/{kind}/show"))["letters"]]
+        return [f"{item['reason']} {item.get('rows', '')}" for item in items]
 
     async def clear_up(self) -> None:
         """A hasty operator releases all that is held, which must not bring old rows back, and discards the rest."""

@@ -331,7 +331,12 @@ async def test_an_export_is_one_snapshot(db: Server, tmp_path: Path, monkeypatch
     fill(db, 5)
     db.run("PRAGMA journal_mode = WAL" if db.kind == "sqlite" else "SELECT 1")
     write = export.Export._write
-    monkeypatch.setattr(export.Export, "_write", lambda *given: (db.run("DELETE FROM t"), write(*given))[1])
+
+    def delete_and_write(*arguments, **options):
+        db.run("DELETE FROM t")
+        return write(*arguments, **options)
+
+    monkeypatch.setattr(export.Export, "_write", delete_and_write)
     async with after_a_night(config(db, nightly(query="SELECT id FROM t")), tmp_path):
         assert await until(lambda: files(tmp_path / "out")) == [b"id\r\n1\r\n2\r\n3\r\n4\r\n5\r\n"]
 

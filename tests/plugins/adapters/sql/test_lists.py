@@ -142,7 +142,8 @@ async def test_a_list_replaces_only_its_own_days(tmp_path, db, keys):
         await shop.send("tue:C7 wed:G8 wed:H9")
         assert shop.rows() == "A1 B2 C7 G8 H9"
         await shop.send("tue:C7 :K1")
-        assert all("line 3: the row has no value for day" in reason for reason in await shop.reasons("dead"))
+        for item in await held_items.found(shop.harness.bus.store, "dead"):
+            assert "line 3: the row has no value for day" in f"{item.part}: {item.reason}"
         assert (shop.rows(), len(await shop.reasons("dead"))) == ("A1 B2 C7 G8 H9", 1 if keys == BY_DAY else 2)
 
 

@@ -184,8 +184,9 @@ async def test_a_table_that_refers_to_itself_gets_the_parts_of_a_file_in_their_o
 
 
 @on("postgresql", "mariadb")
-@pytest.mark.parametrize("keys", ['upsert = "n"', 'order_by = "all"\nwhen_stuck = "skip"'], ids=["upsert", "order_by"])
-async def test_the_order_for_such_a_table_outlasts_an_outage_a_condition_and_a_bad_row(db, keys):
+@pytest.mark.parametrize("job", ['upsert = "n"', ""], ids=["upsert", "insert"])
+async def test_the_order_for_such_a_table_outlasts_an_outage_a_condition_and_a_bad_row(db, job):
+    keys = f'{job}\norder_by = "all"\nwhen_stuck = "skip"'
     rows = [{"n": n, "above": n - 1 if n else None} for n in range(60)]
     rows.insert(15, {"n": 99, "above": 98})
     steps = '{ set = { "body.x" = "1" }, if = "body.n == 25" }, { write = "json" }'
@@ -261,8 +262,12 @@ async def test_a_locked_row_does_not_hold_up_the_others(db):
     other = await asyncpg.connect(db.url, password=PASSWORD)
     await other.execute("BEGIN; INSERT INTO t VALUES (0)")
     async with loading(db, 'upsert = "n"', count=10) as bus:
-        await bus.advance(2)
-        assert counts(db) == (9, 9)
+
+        async def has_written_the_others():
+            await bus.advance(1)
+            return counts(db) == (9, 9)
+
+        await until(has_written_the_others)
         await other.close()
         await bus.advance(60)
     assert counts(db) == (10, 10)

@@ -744,7 +744,7 @@ async def test_deliveries_share_a_transaction_only_if_a_repeat_is_harmless_or_th
     {keys}
     [route.rows]
     from = {{ memory = "rows" }}
-    do = [{{ read = "json" }}, {{ split = "body" }}]
+    do = [{{ read = "json" }}, {{ split = "body", size = 1 }}]
     to = ["db"]"""
     async with open_harness(config, files={"password": PASSWORD}, real=["db"]) as bus:
         await bus.send("rows", json.dumps([{"n": n} for n in range(30)]))
