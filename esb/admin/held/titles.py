@@ -130,7 +130,7 @@ def _describe_error(code: str, place: str, message: str) -> str:
     if lack := _describe_lack(statement):
         return lack
     if code == _REQUEST_CODE and statement == NO_ROW:
-        return f"{capitalize(NO_ROW)} in {place}"
+        return f"No row was found in {place}"
     if code == _REQUEST_CODE and place:
         return f"The request to {place} has failed: {statement}"
     if not _FIELD_PREFIX.match(place):

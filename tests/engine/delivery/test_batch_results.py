@@ -127,7 +127,7 @@ KEYS = "results = 'reply', item_key = 'item', result_key = 'result.n'"
 @pytest.mark.parametrize(
     ("batch", "reply", "outcomes"),
     [
-        ("results = 'reply'", ["a", None, "c"], ["a", "no row was found", "c"]),
+        ("results = 'reply'", ["a", None, "c"], ["a", "no result (no row was found)", "c"]),
         ("results = 'reply'", ["a", "c"], ["2 results"] * 3),
         ("results = 'reply'", ["a", "b", "c", "d"], ["4 results"] * 3),
         (KEYS, [{"n": "8"}], ["status 404", {"n": "8"}, "status 404"]),

@@ -91,7 +91,7 @@ async def test_all_pages_are_read(slapd):
     [
         ("u", {"filter": "(cn={body}*)", "rows": 2000}, "only a part"),
         ("u000", {"filter": "(cn={body}*)", "rows": "one"}, "more than one entry"),
-        ("nobody", {"rows": "one"}, "no row was found"),
+        ("nobody", {"rows": "one"}, "no result (no row was found)"),
         ("bob", {"attributes": ["mail"]}, "Name it in lists"),
         ("bob", {"attributes": ["audio"]}, "Name the attribute in the option binary"),
         ("bob", {"attributes": ["surname"]}, "calls an attribute sn"),
