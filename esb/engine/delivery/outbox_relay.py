@@ -415,7 +415,7 @@ class PrefetchWindow:
         """Fills the window. Returns the seconds until the next row is due, None when only a change can make one due."""
         self._changed.clear()
         room = self._max_rows - len(self._sizes)
-        if room <= self._max_rows // 4 or self._total_bytes > MAX_BYTES // 2:
+        if room < self._max_rows // 4 or self._total_bytes > MAX_BYTES // 2:
             self._more_in_store = True  # read when there is room again: a retry may become due meanwhile
             return None
         now = self._clock.now()
