@@ -1,0 +1,114 @@
+"""Compares esb with another checkout or with Bento in many short turns, for a machine whose speed changes.
+
+    python benchmarks/peers/turns.py JOB... [--against CHECKOUT] [--bento PROGRAM] [--turns 12]
+
+All products of a job run at once, each with a server of its own, and get a quarter of the job's messages in turn."""
+
+from __future__ import annotations
+
+import argparse
+import statistics
+import sys
+import tempfile
+from collections.abc import Sequence
+from contextlib import AbstractContextManager, AsyncExitStack, ExitStack
+from pathlib import Path
+
+import uvloop
+
+HERE = Path(__file__).resolve().parent
+sys.path[:0] = [str(path) for path in (HERE.parent, HERE.parents[1] / "tests")]
+
+from jobs import JOBS, Job  # noqa: E402
+from process_usage import peak_memory  # noqa: E402
+from products import Product, bento, esb, esb_of_checkout  # noqa: E402
+from sql_tables import running_postgres  # noqa: E402
+from support.servers.kafka import running_kafka  # noqa: E402
+from support.servers.rabbit import rabbit  # noqa: E402
+from trial import Broker, Mark, Trial, trial  # noqa: E402
+
+SHARE_OF_MESSAGES = 4
+Turn = tuple[Mark, Mark]
+
+
+def start_server(name: str, folder: Path) -> AbstractContextManager[Broker]:
+    if name == "kafka":
+        return running_kafka(folder)
+    return running_postgres(folder) if name == "postgres" else rabbit(folder)
+
+
+def new_folder(stack: ExitStack | AsyncExitStack) -> Path:
+    return Path(stack.enter_context(tempfile.TemporaryDirectory()))
+
+
+def seconds_of(turns: Sequence[Turn]) -> float:
+    return sum(end.at - begin.at for begin, end in turns)
+
+
+def processor_us(turns: Sequence[Turn]) -> float:
+    """The processor time for a message. It includes the work between the turns, such as pruning."""
+    first, last = turns[0][0], turns[-1][1]
+    return (last.cpu - first.cpu) / (last.count - first.count) * 1e6
+
+
+def describe(run: Trial, turns: Sequence[Turn], of_esb: Sequence[Turn]) -> str:
+    """The cells of a product's row. The ratios are those of esb to this product."""
+    assert run.running_bus.process is not None
+    ratios = [seconds_of([own]) / seconds_of([other]) for own, other in zip(turns, of_esb, strict=True)]
+    low, median, high = statistics.quantiles(ratios)
+    cells = [
+        f"{(turns[-1][1].count - turns[0][0].count) / seconds_of(turns):,.0f}",
+        f"{median:.2f} ({low:.2f} to {high:.2f})",
+        f"{processor_us(turns):,.0f} µs",
+        f"{processor_us(of_esb) / processor_us(turns):.2f}",
+        " + ".join(f"{size:.0f}" for size in peak_memory(run.running_bus.process.pid)) + " MB",
+    ]
+    return " | ".join(cells)
+
+
+async def compare(job: Job, products: Sequence[Product], servers: Sequence[Broker], count: int) -> None:
+    """Prints a row for each product, after `count` turns. Fails if a product's messages are wrong."""
+    async with AsyncExitStack() as stack:
+        runs = []
+        for product, server in zip(products, servers, strict=True):
+            run = await stack.enter_async_context(trial(job, product, new_folder(stack), server))
+            await run.start(job.warm)
+            runs.append(run)
+            for earlier in runs[:-1]:  # idle planners would end
+                await earlier.feed(job.count // SHARE_OF_MESSAGES)
+        turns: list[list[Turn]] = [[] for _ in runs]
+        for _ in range(count):
+            for run, own in zip(runs, turns, strict=True):
+                own.append(await run.time_messages(job.count // SHARE_OF_MESSAGES))
+        for product, run, own in zip(products, runs, turns, strict=True):
+            print(f"| `{job.name}` | {product.name} | {describe(run, own, turns[0])} |", flush=True)
+            verdict = await run.verdict()
+            if not verdict.equal:
+                raise SystemExit(f"{job.name}: what {product.name} made is not what the others make: {verdict}")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("jobs", nargs="+", choices=esb().jobs, metavar="JOB")
+    parser.add_argument("--against", type=lambda text: Path(text).absolute(), help="another checkout of esb")
+    parser.add_argument("--bento", help="the program")
+    parser.add_argument("--turns", type=int, default=12)
+    given = parser.parse_args()
+    products = [esb()]
+    if given.against:
+        products.append(esb_of_checkout(given.against))
+    if given.bento:
+        products.append(bento(given.bento))
+    print("| job | product | a second | esb's rate to it | CPU for a message | esb's CPU to it | memory |")
+    print("| --- " * 7 + "|")
+    jobs = [JOBS[name] for name in given.jobs]
+    for name in dict.fromkeys(job.server for job in jobs):
+        with ExitStack() as stack:
+            servers = [stack.enter_context(start_server(name, new_folder(stack))) for _ in products]
+            for job in jobs:
+                if job.server == name:
+                    uvloop.run(compare(job, products, servers, given.turns))
+
+
+if __name__ == "__main__":
+    main()
