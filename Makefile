@@ -8,7 +8,7 @@ PYTEST   = $(PY) -m pytest --continue-on-collection-errors $(PYTEST_ARGS) $(PROG
 PROCESSES := 3
 SPREAD   = -q --processes $(PROCESSES)
 DEV_LOCK := .ci/requirements-dev.lock
-PACKAGES := $(or $(PYTHON),python3) tests/support/servers/catalog.py
+PACKAGES  = $$(.ci/python) tests/support/servers/catalog.py
 
 # Without bytecode every process of the tests would compile esb and its libraries again.
 unexport PYTHONDONTWRITEBYTECODE

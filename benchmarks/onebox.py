@@ -172,7 +172,7 @@ def wait_ready(folder: Path) -> float:
         try:
             if (folder / "var" / "admin.sock").exists() and ask(folder, "/ready")["state"] == "ready":
                 return time.perf_counter() - began
-        except (OSError, aiohttp.ClientError):
+        except OSError, aiohttp.ClientError:
             pass
         time.sleep(0.002)
     raise SystemExit(f"the bus is not ready:\n{(folder / 'log').read_text()}")

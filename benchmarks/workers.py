@@ -62,7 +62,7 @@ async def until_ready(folder: Path) -> None:
             found = await ask(folder, "/ready")
             if found.get("state") == "ready" and "absent" not in found:
                 return
-        except (OSError, aiohttp.ClientError):
+        except OSError, aiohttp.ClientError:
             pass
         await asyncio.sleep(0.05)
 

@@ -57,7 +57,7 @@ def judge(job: Job, owed: Iterable[int], came: Iterable[Came]) -> Verdict:
 def _read(job: Job, body: bytes) -> tuple[int | None, object]:
     try:
         return job.read(body)
-    except (ValueError, LookupError, TypeError):
+    except ValueError, LookupError, TypeError:
         return None, None
 
 

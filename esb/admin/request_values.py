@@ -48,7 +48,7 @@ def parse_time(value: Any) -> float | None:
             raise ValueError
         moment = read_moment(text)
         return (moment if moment.tzinfo else moment.replace(tzinfo=UTC)).timestamp()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise BadRequest(
             f'{value!r:.40} is not a time. Write 2026-03-01, "2026-03-01 02:10" or 2026-03-01T02:10:00+01:00'
         ) from None

@@ -15,7 +15,7 @@ def parse_wall_time(text: str) -> datetime | None:
         if parse_time(text) is None or (text.replace(".", "").isdigit() and len(text) != len("20261224")):
             return None
         moment = read_moment(text)
-    except (BadRequest, ValueError):
+    except BadRequest, ValueError:
         return None
     return None if moment.tzinfo else moment
 

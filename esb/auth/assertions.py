@@ -88,7 +88,7 @@ def _signing_key(spec: AuthSpec, resolve: Resolve) -> SigningKey:
 
     try:
         return _read_key(resolve(spec.token_request.private_key, "private_key"))
-    except (JoseError, ValueError, TypeError, KeyError):  # their texts may quote the key
+    except JoseError, ValueError, TypeError, KeyError:  # their texts may quote the key
         forms = "an RSA or EC key without a passphrase, as PEM, as JWK or as the JSON of a service account"
         raise Unauthorized(f"the private_key of [auth.{spec.name}] is not {forms}", code="D523") from None
 

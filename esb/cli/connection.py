@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from contextlib import closing, suppress
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import quote, urlencode
 
 from esb.admin.api.addresses import (
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from esb.config.head import ConfigHead
     from esb.config.model import Config
 
-BusConfig: TypeAlias = "Config | ConfigHead"
+type BusConfig = Config | ConfigHead
 """Enough of a configuration to reach its bus."""
 REQUEST_TIMEOUT_S = {"/backup": None, "/subject/erase": None, "/subject/keys": None, "/audit/verify": None}
 """The time for a response where it is not five minutes; None means no limit."""
@@ -167,7 +167,7 @@ def _client_tls(certificate: Path) -> ssl.SSLContext:
         text = certificate.read_text("latin-1")
         own = text[text.index(ssl.PEM_HEADER) : text.index(ssl.PEM_FOOTER) + len(ssl.PEM_FOOTER)]
         context = client_context(ca_text=own)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return client_context()
     context.check_hostname = False
     return context

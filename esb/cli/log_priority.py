@@ -19,7 +19,7 @@ def writes_to_systemd() -> bool:
         return False
     try:
         state = os.fstat(sys.stderr.fileno())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     return stream == f"{state.st_dev}:{state.st_ino}"
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 from esb.admin.monitoring.incidents import with_all_problems
 from esb.cli.service_manager import ServiceManager
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("esb")
 
-ReadStatus: TypeAlias = "Callable[[], Awaitable[BusStatus]]"
+type ReadStatus = Callable[[], Awaitable[BusStatus]]
 
 FIRST_LINE_WAIT_S: Final = 2.0
 """The longest time for which the start waits for its line. Another node may be slow to respond."""

@@ -25,7 +25,7 @@ def current_user() -> str:
     """The account of the operating system, as the journal names it."""
     try:
         return getpass.getuser()
-    except (KeyError, OSError):
+    except KeyError, OSError:
         return str(os.getuid())
 
 

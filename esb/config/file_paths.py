@@ -150,7 +150,7 @@ def read_head(file: Path, text: str | None = None) -> Mapping[str, Any]:
     """
     try:
         return _parse_head(syntax.decode(file.read_bytes(), str(file)) if text is None else text)
-    except (OSError, ConfigError):
+    except OSError, ConfigError:
         return {}
 
 

@@ -136,7 +136,7 @@ def differs_from_disk(config: Config, registry: Registry) -> bool:
         texts = {name: syntax.decode((folder / name).read_bytes(), name) for name in config.file_texts}
         stored = read_replaced_tables(config)
         found, *_ = compute_hashes(config.file, folder, texts, registry, stored)
-    except (OSError, ConfigError):
+    except OSError, ConfigError:
         return True
     return found != config.hash or any(path.resolve() not in known for path in included_files(config.file))
 

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from math import inf, nextafter
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final
 from weakref import WeakValueDictionary
 
 import msgspec
@@ -28,7 +28,7 @@ from esb.config.toml.diagnostics import Diagnostics
 from esb.errors import EsbError, SecretMissing, StoreError, describe
 from esb.message.lookup_log import LookupTimes
 
-RowTimes: TypeAlias = Mapping[str, float]
+type RowTimes = Mapping[str, float]
 
 _shared: Final[WeakValueDictionary[Path, SavedResult]] = WeakValueDictionary()
 _replacing: Final = threading.Lock()
@@ -59,7 +59,7 @@ def open_lookup(
     try:
         load_newest(lookup)
         fault = lookup.fault
-    except (SecretMissing, PermissionError):
+    except SecretMissing, PermissionError:
         fault = ""  # a person who checks the files need not have the key or the rights of the bus
     except (EsbError, OSError) as error:
         fault = f"the saved rows of lookup {query.name} cannot be read: {describe(error)}"
@@ -129,7 +129,7 @@ def is_outdated(saved: SavedResult) -> bool:
 def _read_version(file: Path) -> tuple[int, ...]:
     try:
         status = file.stat()
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return ()
     return status.st_ino, status.st_size, status.st_mtime_ns
 

@@ -130,7 +130,7 @@ class Replanner:
         try:
             codec = self._codecs("xml", {}) if "xml" in media else self.json
             return codec.decode(body).tree
-        except (MessageError, ConfigError):
+        except MessageError, ConfigError:
             return None
 
     def fields(self, body: bytes, media: str) -> Any:
@@ -139,7 +139,7 @@ class Replanner:
             return self.tree(body, media)
         try:
             return self._codecs("csv", {}).decode(body).tree
-        except (MessageError, ConfigError):
+        except MessageError, ConfigError:
             return None
 
     def plan(

@@ -80,7 +80,7 @@ def _plan_subscribers(replanner: Replanner, published: ReplanResult, passed: Col
             continue
         try:
             plan = replanner.plan(message, to_compare=True)
-        except (KeyError, NotReady):  # the route does not run here, and is named as not compared
+        except KeyError, NotReady:  # the route does not run here, and is named as not compared
             continue
         yield from plan.with_inner()
         yield from _plan_subscribers(replanner, plan, passed=(*passed, message.route))

@@ -43,7 +43,7 @@ def are_texts(headers: Mapping[str, str], media_type: str) -> bool:
     """Whether all names, all values and the media type are texts that UTF-8 can hold."""
     try:
         "".join((media_type, *headers, *headers.values())).encode()
-    except (AttributeError, TypeError, UnicodeEncodeError):
+    except AttributeError, TypeError, UnicodeEncodeError:
         return False
     return True
 

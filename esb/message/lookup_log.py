@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Final, Protocol, TypeAlias
+from typing import Final, Protocol
 
 from msgspec import Struct
 
 USED_ROWS_KEY: Final = "lookup_rows"
 """The name of the used rows in a stored decision log."""
 
-LookupTimes: TypeAlias = dict[str, list[float]]
+type LookupTimes = dict[str, list[float]]
 """For each SQL lookup, the times at which the used rows were read from its database."""
 
 

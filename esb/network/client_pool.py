@@ -139,7 +139,7 @@ class ClientPool(Generic[Client]):
                     delivery.exchange.is_unsent = False
                 try:
                     yield loan.client
-                except (Rejected, Throttled):
+                except Rejected, Throttled:
                     loan.keep()
                     raise
                 except BaseException:

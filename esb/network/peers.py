@@ -78,7 +78,7 @@ def framed_source_peer(
             try:
                 answers.append(await connection.request(message))
                 return verdict(answers[-1])
-            except (OSError, BrokenFrame):
+            except OSError, BrokenFrame:
                 return "none"
             finally:
                 connection.abort()

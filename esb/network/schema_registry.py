@@ -180,7 +180,7 @@ class SchemaRegistry:
         try:
             try:
                 verdict = self._request(_Verdict, f"{path}?verbose=true", body)
-            except (_NoSuchPath, NotRegistered):  # in Confluent's registry `latest` ignores a transitive rule
+            except _NoSuchPath, NotRegistered:  # in Confluent's registry `latest` ignores a transitive rule
                 verdict = self._request(_Verdict, f"{path}/latest?verbose=true", body)
         except NotRegistered:
             return  # the first version
@@ -219,7 +219,7 @@ def _subject_path(subject: str) -> str:
 def _failure(status: int, answer: bytes) -> Exception:
     try:
         failure = msgspec.json.decode(answer, type=_Failure)
-    except (msgspec.MsgspecError, ValueError, RecursionError):
+    except msgspec.MsgspecError, ValueError, RecursionError:
         failure = _Failure()
     text = f"status {status}: {one_line(failure.message, 400)}" if failure.message else f"status {status}"
     if status == 404 and failure.error_code in _NOT_FOUND:

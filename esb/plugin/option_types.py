@@ -356,7 +356,7 @@ class Encoding(str):
         hint = 'write for example "utf-8", "windows-1252", "iso-8859-15" or "utf-16"'
         try:
             codec = codecs.lookup(str(value))
-        except (LookupError, ValueError):
+        except LookupError, ValueError:
             raise ValueError(f'"{value}" is not a character encoding; {hint}') from None
         if codec.name.replace("_", "-").startswith(_REFUSED_ENCODINGS) or not getattr(codec, "_is_text_encoding", True):
             raise ValueError(f'"{value}" cannot be used as an encoding for messages; {hint}')

@@ -96,7 +96,7 @@ class FileReader:
                 raise Rejected(f"{spelling} is a link that leads out of the folder", code="D501")
             try:
                 return file_names.display_name(spelling), self._read_whole(path)
-            except (FileNotFoundError, NotADirectoryError):
+            except FileNotFoundError, NotADirectoryError:
                 continue
         return None
 

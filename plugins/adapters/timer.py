@@ -161,7 +161,7 @@ class Timer:
                     "timer %s: its route refused the tick of %s: %s", name, scheduled.isoformat(), error.code
                 )
                 return
-            except (Busy, StoreError):
+            except Busy, StoreError:
                 await self._context.clock.sleep(RETRY_DELAY_S)
 
 

@@ -195,7 +195,7 @@ def _read_json(text: Any, _: Parameters) -> Any:
     """
     try:
         value = _read_json_text(text)
-    except (msgspec.DecodeError, RecursionError):  # the placeholder of a value that was not sent
+    except msgspec.DecodeError, RecursionError:  # the placeholder of a value that was not sent
         return text
     return text if value is None or isinstance(value, str) else value
 

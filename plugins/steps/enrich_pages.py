@@ -154,7 +154,7 @@ class PagedEnrich:
         course = self._courses.pop(mark, None) or _Course(self._paging.first)
         try:
             self._follow(course, message, answers)
-        except (MessageError, _NoList):
+        except MessageError, _NoList:
             return None  # `answered` reports it
         if course.is_over:
             return None

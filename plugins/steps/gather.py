@@ -199,7 +199,7 @@ def _check_body(body: Any, into: str) -> None:
 def _parse_count(value: Any) -> int:
     try:
         return int(value)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise MessageError(f"gather: count is {value!r:.40}, not a number", code="M344", place="count") from None
 
 

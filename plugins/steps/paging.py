@@ -147,7 +147,7 @@ def _field_beside_list(body: bytes, state: str) -> str:
     """
     try:
         page = msgspec.json.decode(body.removeprefix(BOM_UTF8)) if b'"next' in body or b'"hasMore"' in body else None
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return ""
     if not isinstance(page, dict) or not any(map(_has_list, page.values())):
         return ""

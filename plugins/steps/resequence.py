@@ -106,7 +106,7 @@ class Resequence(Fold):
         value = self._number.fill(message)
         try:
             return int(value)
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             text = f"resequence: {value!r:.40} is not a number"
             raise MessageError(text, code="M344", place=str(self._number.text)) from None
 

@@ -53,7 +53,7 @@ async def send(port: int, stop: asyncio.Event, acknowledged: list[str]) -> None:
                 async with session.post(f"http://127.0.0.1:{port}/orders", data=f"order {pad}") as answer:
                     if answer.status == 202:
                         acknowledged.append((await answer.json())["id"])
-            except (aiohttp.ClientError, OSError):
+            except aiohttp.ClientError, OSError:
                 await pace(0.05)
             await pace(0.02)
 

@@ -152,7 +152,7 @@ async def test_without_file_descriptors_the_bus_does_not_spin_and_recovers(
         for _ in range(120):
             try:
                 crowd.append((await asyncio.wait_for(asyncio.open_connection("127.0.0.1", port), 1))[1])
-            except (OSError, TimeoutError):
+            except OSError, TimeoutError:
                 break
         assert len(crowd) > 50
         assert running_bus.process is not None

@@ -32,7 +32,7 @@ def ours(text: str) -> Any:
 def theirs(text: str) -> Any:
     try:
         return cel.evaluate(text, SCOPE)
-    except (ValueError, TypeError, RuntimeError, KeyError, IndexError, ArithmeticError):
+    except ValueError, TypeError, RuntimeError, KeyError, IndexError, ArithmeticError:
         return FAILED
 
 

@@ -168,7 +168,7 @@ class Part(Struct):
 
 class Whole(TypedDict):
     parts: dict[str, list[Part]]
-    inner: NotRequired["Whole"]
+    inner: NotRequired[Whole]
 
 
 def test_nested_fields_are_listed_with_their_names_in_json() -> None:

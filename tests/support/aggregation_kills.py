@@ -99,7 +99,7 @@ class Senders:
                 async with session.post(f"http://127.0.0.1:{port}/{route}", json=body) as answer:
                     if answer.status < 300:
                         return
-            except (aiohttp.ClientError, OSError, TimeoutError):
+            except aiohttp.ClientError, OSError, TimeoutError:
                 pass
             await pace(0.1)
 

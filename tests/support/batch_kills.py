@@ -63,7 +63,7 @@ class Senders:
         try:
             async with session.post(f"http://127.0.0.1:{self.port}/orders", json={"id": name}) as answer:
                 return answer.status < 300
-        except (aiohttp.ClientError, OSError, TimeoutError):
+        except aiohttp.ClientError, OSError, TimeoutError:
             return False
 
 

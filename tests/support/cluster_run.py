@@ -222,7 +222,7 @@ class ClusterRun:
             async with session.post(f"http://127.0.0.1:{self.ports[place]}/orders", data=body) as answer:
                 await answer.read()
                 return answer.status < 300
-        except (aiohttp.ClientError, OSError, TimeoutError):
+        except aiohttp.ClientError, OSError, TimeoutError:
             return False
 
     async def _drained(self, patience: float) -> None:

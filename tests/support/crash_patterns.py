@@ -138,7 +138,7 @@ class Patterns:
                     refusal = self.last_refusals[route] = await answer.text()
                     if "M295" in refusal:
                         text += " "
-            except (aiohttp.ClientError, OSError, TimeoutError):
+            except aiohttp.ClientError, OSError, TimeoutError:
                 pass
             await pace(0.05)
 

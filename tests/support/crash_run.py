@@ -197,7 +197,7 @@ class CrashRun:
             async with session.post(f"http://127.0.0.1:{self.port}/{route}", data=body) as answer:
                 await answer.read()
                 return answer.status
-        except (aiohttp.ClientError, OSError, TimeoutError):
+        except aiohttp.ClientError, OSError, TimeoutError:
             return None
 
     async def _drop(self) -> None:

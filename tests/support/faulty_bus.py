@@ -159,7 +159,7 @@ async def post(port: int, body: bytes, path: str = "/orders", key: str | None = 
         ):
             await answer.read()
             return answer.status
-    except (aiohttp.ClientError, OSError, TimeoutError):
+    except aiohttp.ClientError, OSError, TimeoutError:
         return None
 
 

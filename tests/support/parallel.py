@@ -134,7 +134,7 @@ class Dispatcher:
         config = self._session.config
         try:
             reports = worker.pipe.recv()
-        except (EOFError, ConnectionError):
+        except EOFError, ConnectionError:
             self._remove(worker)
             return
         self._report([config.hook.pytest_report_from_serializable(config=config, data=item) for item in reports])
@@ -187,7 +187,7 @@ class Runner:
             self._config.pluginmanager.register(self)
             self._capture_into_own_files()
             self._run_jobs()
-        except (KeyboardInterrupt, EOFError, ConnectionError):
+        except KeyboardInterrupt, EOFError, ConnectionError:
             os._exit(128 + signal.SIGINT)
         except BaseException:
             traceback.print_exc()

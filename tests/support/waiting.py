@@ -68,7 +68,7 @@ def block_until(condition: Condition, what: str = "", *, seconds: float = TIMEOU
 def _describe_timeout(condition: Condition, what: str, seconds: float) -> str:
     try:
         text = inspect.getsource(condition).strip()
-    except (OSError, TypeError):
+    except OSError, TypeError:
         text = repr(condition)
     return f"not within {seconds:g} s: {what}\n{text}"
 

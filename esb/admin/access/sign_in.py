@@ -268,7 +268,7 @@ async def _refuse_forgery(request: web.Request, principal: Principal) -> None:
         return
     try:
         sent = request.headers.get(CSRF_HEADER) or (await request.post()).get(CSRF_FIELD)
-    except (ValueError, LookupError):
+    except ValueError, LookupError:
         sent = None
     is_right = isinstance(sent, str) and hmac.compare_digest(hash_key(sent), hash_key(principal.csrf_token))
     if sent and not is_right and wants_page(request) and not is_from_other_site(request):

@@ -70,7 +70,7 @@ def read_local_port(config: Config) -> int:
     """The port that `admin = "local"` had last; 0 when none is known."""
     try:
         port = int((config.data_folder / PORT_FILE).read_text())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0
     return port if 0 < port <= 65_535 else 0
 

@@ -144,7 +144,7 @@ async def call_worker(
         status, text = await send_request(
             socket, method, path, body, headers={SCOPE_HEADER: scope}, timeout_s=timeout_s
         )
-    except (OSError, aiohttp.ClientError):
+    except OSError, aiohttp.ClientError:
         return 0, None
     return status, json.loads(text) if text[:1] in (b"{", b"[") else text.decode()
 

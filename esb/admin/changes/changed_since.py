@@ -37,7 +37,7 @@ async def _read(bus: Bus, config_hash: str) -> Collection[str] | None:
         return None
     try:
         return await asyncio.to_thread(_compare, config.file, bus.registry, old=old, new=new, old_hash=config_hash)
-    except (ConfigError, OSError, msgspec.DecodeError):
+    except ConfigError, OSError, msgspec.DecodeError:
         return None
 
 

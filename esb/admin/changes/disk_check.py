@@ -73,7 +73,7 @@ class DiskCheck:
             return []
         try:
             output, _ = await run_plan_job(PlanJob(str(self._file), environment=environment))
-        except (Busy, OSError):
+        except Busy, OSError:
             return None
         errors: list[str] | None = msgspec.json.decode(output)["errors"] if output else None
         if errors:

@@ -121,6 +121,6 @@ def _load_stored(
                 return load_definition(file, plugins, stored, folder), plugins
         except StoreKeyMissing:
             raise
-        except (StoreError, ConfigError):
+        except StoreError, ConfigError:
             continue
     return None

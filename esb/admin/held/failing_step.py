@@ -111,7 +111,7 @@ async def _plan_again(
     message = stored_message(row, data)
     try:
         return await bus.watchdog.run_in_thread(f"route {message.route}", len(data), plan, planner, message, row, json)
-    except (MessageError, NotReady, msgspec.DecodeError):  # the last one is from a damaged decision log
+    except MessageError, NotReady, msgspec.DecodeError:  # the last one is from a damaged decision log
         return None
 
 

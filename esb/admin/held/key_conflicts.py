@@ -105,7 +105,7 @@ async def _read_content(control: ControlBus, row: OpenMessage) -> _Content | Non
         return None
     try:
         data = await asyncio.to_thread(read_body, row)
-    except (EsbError, OSError):
+    except EsbError, OSError:
         return None
     with suppress(ConfigUnavailable, EsbError, PlanEnded):
         async with control.past_configs.open_rerun(control.config, row.route) as replanner:

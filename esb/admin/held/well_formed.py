@@ -17,7 +17,7 @@ def _find_json_fault(body: bytes) -> str:
         tree = json.loads(body, parse_int=str)
     except json.JSONDecodeError as error:
         return f"see line {error.lineno}, column {error.colno}"
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return "it cannot be read"
     return "" if isinstance(tree, dict | list) else "it is neither an object nor an array"
 
@@ -29,7 +29,7 @@ def _find_xml_fault(body: bytes) -> str:
         expat.ParserCreate().Parse(body, True)
     except expat.ExpatError as error:
         return f"see line {error.lineno}, column {error.offset + 1}"
-    except (ValueError, LookupError):
+    except ValueError, LookupError:
         return "its encoding cannot be read"
     return ""
 

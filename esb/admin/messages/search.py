@@ -103,7 +103,7 @@ class BodyScanner:
             return None
         try:
             body = self._files.read_beginning(texts.body_file, MAX_BODY_BYTES) if texts.body_file else texts.body
-        except (StoreError, BodyDamaged):
+        except StoreError, BodyDamaged:
             return None
         return self._redactor.redact_received(
             Received(

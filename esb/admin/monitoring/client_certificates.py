@@ -88,7 +88,7 @@ def _read_expiring(control: ControlBus, uses: Mapping[str, Sequence[str]]) -> It
     for name, users in uses.items():
         try:
             begins, ends = read_validity(_read_pem(control, name))
-        except (OSError, ValueError, EsbError):
+        except OSError, ValueError, EsbError:
             continue
         if ends - now <= EXPIRY_WARNING_S:
             warning: InformationJson = {

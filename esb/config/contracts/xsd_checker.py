@@ -148,7 +148,7 @@ def parse_xml(data: bytes) -> etree._Element:
     encoding = "utf-16" if data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else document.encoding
     try:
         recoded = data.decode(encoding).encode()
-    except (LookupError, UnicodeError):
+    except LookupError, UnicodeError:
         raise DecodeError(f"the document cannot be read as {encoding}", code="M213", line=1) from None
     return _parse(split_doctype(recoded)[1], "utf-8")
 

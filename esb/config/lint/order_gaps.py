@@ -158,7 +158,7 @@ def written_keys(config: Config, place: Place) -> Mapping[str, Any]:
     try:
         for name in place:
             found = found[name]
-    except (LookupError, TypeError):
+    except LookupError, TypeError:
         return {}
     return found if isinstance(found, Mapping) else {}
 

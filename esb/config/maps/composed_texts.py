@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -15,7 +15,7 @@ from esb.expressions.syntax.syntax_tree import Call, Index, ListLiteral, Macro, 
 from esb.expressions.values import Optional
 from esb.message.values.typed_values import ComposedText
 
-Places: TypeAlias = "bool | Mapping[str, Places]"
+type Places = bool | Mapping[str, Places]
 """Whether a value is composed, or the same for each field of an object. A list has the places of its items."""
 _BESIDE_THE_BODY: Final = ("var", "header", "source", "message")
 _KEEP_A_COPY: Final = ("trim", "squeeze", "replace", "default", "optional", "orValue")

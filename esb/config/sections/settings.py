@@ -134,7 +134,7 @@ class SettingsChecker:
         self._check_minimum(bus, ("approve",), 0, ("bus",))
         try:
             ZoneInfo(bus.time_zone)
-        except (KeyError, ValueError, OSError):
+        except KeyError, ValueError, OSError:
             message = f'no time zone "{bus.time_zone}"'
             self._diagnostics.add(("bus", "time_zone"), "E173", message, 'write a name such as "Europe/Berlin"')
         self._check_minimum(bus, ("budget",), 1, ("bus",))

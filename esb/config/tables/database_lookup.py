@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from esb.config.tables.lookup import Key, Lookup
 from esb.errors import NotReady
@@ -37,7 +37,7 @@ class IndexedRows:
         return next((key for key in self.cells if not all(key)), None)
 
 
-Indexer: TypeAlias = Callable[[bytes], IndexedRows]
+type Indexer = Callable[[bytes], IndexedRows]
 """Indexes the CSV text of a result. The indexers of lookups with the same options are equal."""
 
 

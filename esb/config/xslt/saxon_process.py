@@ -145,7 +145,7 @@ class SaxonProcess:
                     self.stop()
                     return SaxonReply(error=f"Saxon has not finished within {limit_s:g} s")
             return msgspec.msgpack.decode(self._replies.recv_bytes(), type=SaxonReply)
-        except (EOFError, OSError):
+        except EOFError, OSError:
             self.stop()
             return _ENDED
         except BaseException:

@@ -89,9 +89,9 @@ async def _is_found_again(known: StoredDelivery, send: Send) -> bool:
     repeat = replace(known, expires=None)
     try:
         await send(repeat)
-    except (Unavailable, Throttled):
+    except Unavailable, Throttled:
         raise
-    except (DeliveryError, NeedsAttention):
+    except DeliveryError, NeedsAttention:
         return False
     return _has_data(repeat.exchange)
 

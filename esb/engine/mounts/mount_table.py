@@ -78,7 +78,7 @@ def read_mounts() -> MountTable:
     """The present mounts; none on a system that does not show them. Raises OSError."""
     try:
         return parse_mounts(os.fsdecode(MOUNTINFO.read_bytes()))
-    except (FileNotFoundError, PermissionError):
+    except FileNotFoundError, PermissionError:
         return MountTable({})
 
 

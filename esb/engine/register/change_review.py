@@ -164,7 +164,7 @@ class ChangeReview:
             return None, {}
         try:
             return self._load(config.file, latest.definition), latest.paused
-        except (EsbError, OSError, DecodeError):
+        except EsbError, OSError, DecodeError:
             return None, latest.paused
 
     async def pause_rereading(

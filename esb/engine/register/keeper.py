@@ -92,7 +92,7 @@ class RegisterKeeper:
         running.config = running.services.config = with_numbers(running.config, register)
         try:
             await self.save(register)
-        except (StoreError, OSError):
+        except StoreError, OSError:
             # A bus with a full disk must start. Numbers that are only the places follow from its history again.
             if running.config.source_numbers:
                 raise

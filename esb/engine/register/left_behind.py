@@ -117,7 +117,7 @@ def _count(loss: OrphanedState, folders: Sequence[Path], now: float) -> dict[str
             with open_any_format(folder) as db:
                 found.update(dict(_count_in_store(db, loss, now)))
             found.update(("positions", name) for name in loss.sources if has_shared_position(folder, name))
-    except (StoreError, OSError):
+    except StoreError, OSError:
         return None
     sums = Counter[str]()
     for (memory, _), count in found.items():

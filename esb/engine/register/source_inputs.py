@@ -109,7 +109,7 @@ class Inputs:
         if key not in self._real_folders:
             try:
                 self._real_folders[key] = asyncio.run(self._ask_adapter(source))
-            except (EsbError, OSError):
+            except EsbError, OSError:
                 self._real_folders[key] = None
         return self._real_folders[key]
 

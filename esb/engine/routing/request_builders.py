@@ -86,7 +86,7 @@ class RequestBuilder:
         """
         try:
             return self.build(delivery)
-        except (EsbError, UnicodeError):
+        except EsbError, UnicodeError:
             return None
         except Exception as error:
             if not self._has_warned:

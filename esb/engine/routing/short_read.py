@@ -47,7 +47,7 @@ def with_short_read(route: CompiledRoute, config: Config, environment: Environme
     collector = _PathCollector(read, config, environment)
     try:
         collector.add_route(route)
-    except (WholeTreeNeeded, ExpressionProblems):
+    except WholeTreeNeeded, ExpressionProblems:
         return route
     reader = copy(read.step)
     reader.codec = for_paths(collector.paths)

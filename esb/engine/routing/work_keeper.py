@@ -78,7 +78,7 @@ class WorkKeeper:
         if self._has_foreign_steps:  # such a step may fill the same map for each message
             try:
                 message = replace(message, **_copy_trees(message))
-            except (TypeError, RecursionError):
+            except TypeError, RecursionError:
                 return None
         if only_reads:  # it goes on in memory, where it needs no room in the cache
             return Kept.outside_cache(message)
@@ -148,7 +148,7 @@ def _estimate_bytes(values: Iterable[object]) -> int:
             trees.append(value)
     try:
         text = _to_json(trees)
-    except (TypeError, ValueError, RecursionError, msgspec.EncodeError):
+    except TypeError, ValueError, RecursionError, msgspec.EncodeError:
         return MAX_BYTES
     has_wide_letters = b"\xf0" in text  # one emoji gives each letter of its text four bytes
     size += len(text) * (5 if has_wide_letters else 2)

@@ -139,7 +139,7 @@ class PooledParts:
             call.extend(MAX_WAIT_S)
             try:
                 adopters |= self._offers.popleft().result(MAX_WAIT_S)
-            except (CancelledError, TimeoutError):
+            except CancelledError, TimeoutError:
                 self._give_up_answers()
             call.renew(0)
         return adopters

@@ -176,7 +176,7 @@ class RequestReply:
                 await self._resume()
                 self._is_resumed = True
             return await self._process_all()
-        except (StoreError, OSError):
+        except StoreError, OSError:
             self._is_resumed = False  # the rows that were taken from `_answered_rows` are lost
             raise
 

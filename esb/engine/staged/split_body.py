@@ -213,7 +213,7 @@ class SplitBody:
         raw = b"".join(_chunks(self._row)) if self._unwrapping else body
         return self.message.with_(body=decoded.tree, raw=raw, memory=decoded.memory, origin=decoded)
 
-    def _content(self) -> Generator[bytes, None, None]:
+    def _content(self) -> Generator[bytes]:
         """Yields the body in pieces, after the steps that unwrap it for a streamed split."""
         chunks: Iterable[bytes] = _chunks(self._row)
         for step in self._unwrapping:

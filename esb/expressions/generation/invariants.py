@@ -77,7 +77,7 @@ def value_in(scope: Mapping[str, Any], name: str) -> Any:
     """
     try:
         return scope[name]
-    except (ExpressionError, KeyError):
+    except ExpressionError, KeyError:
         return object()
 
 

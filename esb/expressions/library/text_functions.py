@@ -216,5 +216,5 @@ def decode_base64(value: Any) -> bytes:
     letters = letters.rstrip("=")
     try:
         return base64.b64decode(letters + "=" * (-len(letters) % 4), validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         raise UnreadableValue(value, "is no Base64") from None

@@ -51,7 +51,7 @@ def find_timestamp(text: str) -> datetime | None:
         if _USUAL_TIMESTAMP.fullmatch(text):
             return datetime.fromisoformat(text).astimezone(UTC)
         return read_timestamp(text) if _TIMESTAMP.fullmatch(text) else None
-    except (ValueError, UnreadableValue):
+    except ValueError, UnreadableValue:
         return None
 
 
@@ -131,7 +131,7 @@ def parse_zone(name: str) -> tzinfo:
         return timezone(timedelta(seconds=_offset(name)))
     try:
         return ZoneInfo(name)
-    except (KeyError, ValueError, OSError):
+    except KeyError, ValueError, OSError:
         raise UnreadableValue(name, "is not a time zone. Write for example Europe/Berlin or +02:00") from None
 
 

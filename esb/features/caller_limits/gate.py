@@ -147,7 +147,7 @@ class Gate:
             return await self._acceptor(replace(message, only_repeat=True))
         except Conflict:
             raise
-        except (Busy, MessageError):  # the acceptor has counted the refusal
+        except Busy, MessageError:  # the acceptor has counted the refusal
             await limits.give_back(caller, grant, 1, 0)
             raise limits.refusal(caller, grant) from None
 

@@ -100,7 +100,7 @@ async def promote_automatically(bus: Bus) -> None:
         trial = bus.parts[CanarySlot].trial
         try:
             await promote_proven(bus)
-        except (NoCanary, NotApproved):
+        except NoCanary, NotApproved:
             continue
         except (EsbError, OSError) as error:
             if trial is None or bus.parts[CanarySlot].trial is not trial:

@@ -67,7 +67,7 @@ async def list_nodes(control: ControlBus, request: NoParameters) -> NodeList:
     return {"nodes": nodes, "next": "esb status"}
 
 
-def _peer_row(peers: "Membership", item: "GroupMember") -> NodeJson:
+def _peer_row(peers: Membership, item: GroupMember) -> NodeJson:
     state = peers.state_of(item)
     return {
         "id": item.id,
@@ -80,7 +80,7 @@ def _peer_row(peers: "Membership", item: "GroupMember") -> NodeJson:
     }
 
 
-def _unknown_reason(peers: "Membership") -> str:
+def _unknown_reason(peers: Membership) -> str:
     """The reason why the state of a node is unknown."""
     return _NOT_CONNECTED_YET if peers.connected else _BROKER_AWAY
 
@@ -118,7 +118,7 @@ def _continuing_sources(control: ControlBus) -> dict[str, bool]:
     }
 
 
-async def _read_loss(control: ControlBus, member: "GroupMember") -> LossJson:
+async def _read_loss(control: ControlBus, member: GroupMember) -> LossJson:
     from esb.features.cluster.losses import describe_loss
     from esb.features.cluster.rabbitmq.interfaces import MarkUnavailable
 
@@ -130,7 +130,7 @@ async def _read_loss(control: ControlBus, member: "GroupMember") -> LossJson:
     return describe_loss(member.id, member.name, mark, control.names)
 
 
-def _find_absent(peers: "Membership", request: ForgetNodeRequest) -> "GroupMember":
+def _find_absent(peers: Membership, request: ForgetNodeRequest) -> GroupMember:
     """The node that a request may remove. Raises NodeStateUnknown when its state is unknown, unless the request has
     `unheard`."""
     name = request["name"]

@@ -152,7 +152,7 @@ async def _apply_here(control: ControlBus, request: DraftApplyRequest) -> Applie
         change = await write_draft(control, request)
         try:
             waiting = (await apply_plan(control, change))["waiting"]
-        except (EsbError, OSError):
+        except EsbError, OSError:
             closed = await close_draft(control, {"draft": request["draft"]})
             if closed["applied"]:  # the watcher of the files was quicker
                 return closed

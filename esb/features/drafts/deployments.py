@@ -113,7 +113,7 @@ def _build_draft(bus: Bus, edits: AppliedEdits) -> ConfigDraft:
     try:
         merged = merge_lines(with_line_ends(edits.base, base), with_line_ends(edits.written, base), base)
         hidden = find_hidden(bus, edits.file, merged)
-    except (ValueError, EsbError):
+    except ValueError, EsbError:
         base = edits.base
         hidden = find_hidden(bus, edits.file, edits.written)
     return ConfigDraft(

@@ -281,7 +281,7 @@ def _results_of(term: Term, found: SourceList, scope: Scope, case: int) -> list[
     rows = ([single_of(item, path, scope.source) for path in paths] for item in found.items[case])
     try:
         return [term.compute(*row) for row in rows if len(row) > 1 or has_value(row[0])]
-    except (ValueError, TypeError, ArithmeticError):
+    except ValueError, TypeError, ArithmeticError:
         return [ABSENT]
 
 

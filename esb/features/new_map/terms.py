@@ -171,7 +171,7 @@ class Term(Struct, frozen=True, kw_only=True):
             return ABSENT
         try:
             return self.compute(*values)
-        except (ValueError, TypeError, IndexError, ArithmeticError, EsbError):
+        except ValueError, TypeError, IndexError, ArithmeticError, EsbError:
             return None
 
 

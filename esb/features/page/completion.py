@@ -70,7 +70,7 @@ async def _read_counts(page_request: PageRequest) -> dict[str, int]:
     """
     try:
         summary = await asyncio.wait_for(page_request.get(Summary, "/summary"), COUNTS_TIMEOUT_S)
-    except (Refused, TimeoutError):
+    except Refused, TimeoutError:
         return {}
     return {**{kind: len(names) for kind, names in summary["named"].items()}, "held": sum(summary["held"].values())}
 

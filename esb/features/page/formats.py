@@ -112,5 +112,5 @@ def indent_json(text: str) -> str:
         return text
     try:
         return msgspec.json.format(text, indent=2)
-    except (ValueError, RecursionError, msgspec.DecodeError):
+    except ValueError, RecursionError, msgspec.DecodeError:
         return text

@@ -126,7 +126,7 @@ def parse_until(text: str, zone: tzinfo, now: float) -> datetime | None:
         moment = datetime.fromisoformat(text.strip())
         moment = moment if moment.tzinfo else place_in_zone(moment, zone)
         is_over = moment.timestamp() <= now
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise BadRequest(f"{text!r:.40} is not a time. Write it like 2026-03-01 06:00") from None
     if is_over:
         raise BadRequest(f"{moment:%Y-%m-%d %H:%M %Z} is over. Give a later time, or none")

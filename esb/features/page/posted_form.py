@@ -97,7 +97,7 @@ async def read_posted(request: web.Request) -> PostedForm:
     """Reads the form of a request. Raises BadRequest."""
     try:
         posted = await request.post()
-    except (ValueError, LookupError):
+    except ValueError, LookupError:
         raise BadRequest("the form is not readable. Load its page again") from None
     files = {}
     for name, value in posted.items():

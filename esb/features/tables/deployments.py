@@ -88,7 +88,7 @@ def _read_deployed(table: Table) -> TableFile | None:
         if is_replaced or table.content not in (content, read_disk(table.config, table.name)):
             return None
         return TableFile(table.use, content)
-    except (FileNotFoundError, ConfigError, DecodeError):  # the status names a file that is not applied
+    except FileNotFoundError, ConfigError, DecodeError:  # the status names a file that is not applied
         return None
 
 

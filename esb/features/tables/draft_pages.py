@@ -32,7 +32,7 @@ def parse_field(form: Mapping[str, str], name: str, kind: Any) -> Any:
     """Decodes a form field that contains JSON. Returns None for an empty field. Raises BadRequest."""
     try:
         return msgspec.json.decode(form[name], type=kind) if form.get(name) else None
-    except (msgspec.DecodeError, UnicodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeError, RecursionError:
         raise BadRequest(f"the form's {name} is not readable") from None
 
 

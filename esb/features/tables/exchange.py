@@ -104,7 +104,7 @@ async def answer_exchange(control: ControlBus, request: ExchangeRequest) -> Exch
             "newest": newest,
             "offers": await make_offers(control, known),
         }
-    except (ValueError, msgspec.DecodeError):
+    except ValueError, msgspec.DecodeError:
         raise BadRequest("this is no request of a worker or node") from None
 
 

@@ -114,7 +114,7 @@ def read_edits(data: Path, name: str) -> OpenEdits | None:
 def _read_record(path: Path, decode: Callable[[Path], T]) -> T | None:
     try:
         return decode(path)
-    except (FileNotFoundError, PermissionError):  # another user checks the files
+    except FileNotFoundError, PermissionError:  # another user checks the files
         return None
     except (OSError, msgspec.DecodeError) as error:
         hint = "remove it, and compare the table with its history"

@@ -56,7 +56,7 @@ class TrialProcess:
             except TimeoutError:
                 await self._stop()
                 raise TrialStopped(f"the sample took more than {TIMEOUT_S:.0f} s, and was stopped") from None
-            except (asyncio.IncompleteReadError, OSError):
+            except asyncio.IncompleteReadError, OSError:
                 await self._stop()
                 raise TrialStopped("the process that tries the sample has ended unexpectedly. See the log") from None
             except asyncio.CancelledError:  # the next job would get the result of this one

@@ -110,7 +110,7 @@ class FieldNode(TypedDict, total=False):
     values: list[str]
     count: int
     is_unused: bool
-    children: "list[FieldNode]"
+    children: list[FieldNode]
 
 
 class InputTree(TypedDict):
@@ -213,7 +213,7 @@ class TargetField(TypedDict):
     codes: list[object]
     count: int
     value: str
-    children: NotRequired["list[TargetField]"]
+    children: NotRequired[list[TargetField]]
 
 
 class TargetTree(TypedDict):

@@ -36,7 +36,7 @@ class ByteLocks:
         """Tries to get a lock. Returns whether this process holds it now."""
         try:
             fcntl.fcntl(self._file, fcntl.F_OFD_SETLK, _flock(fcntl.F_WRLCK, number, 1))
-        except (BlockingIOError, PermissionError):
+        except BlockingIOError, PermissionError:
             return False
         return True
 

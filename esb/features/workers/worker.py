@@ -162,7 +162,7 @@ class AllWorkers:
     async def _status_at(self, number: int, uid: str) -> SenderStatus | None:
         try:
             return await self._workers.request(number, StatusRequest(uid), SenderStatus | None)  # type: ignore[arg-type]
-        except (Busy, StoreError):
+        except Busy, StoreError:
             return None
 
 

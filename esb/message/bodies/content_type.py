@@ -163,7 +163,7 @@ def _encoding_named(charset: str) -> str:
     try:
         "a".encode(charset)  # refuses codecs such as zlib
         name = codecs.lookup(charset).name
-    except (LookupError, ValueError):
+    except LookupError, ValueError:
         return ""
     return "" if name in _NO_CHARSETS else name
 

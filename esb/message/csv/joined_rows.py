@@ -172,7 +172,7 @@ def _read_decisions(trace: bytes | None) -> _Decisions:
     """
     try:
         return msgspec.msgpack.decode(trace, type=_Decisions) if trace else _Decisions()
-    except (msgspec.DecodeError, TypeError, ValueError):
+    except msgspec.DecodeError, TypeError, ValueError:
         return _Decisions()
 
 

@@ -154,7 +154,7 @@ class _JsonShapes:
                 uri = urljoin(uri, own_id).partition("#")[0]
                 self._documents.setdefault(uri, schema)
             schema = resolve_pointer(schema, pointer)
-        except (ValueError, OSError, LookupError, TypeError, AttributeError):
+        except ValueError, OSError, LookupError, TypeError, AttributeError:
             return None, uri
         return schema if pointer[:1] in ("", "/") else None, uri
 

@@ -89,5 +89,5 @@ def _parse_json(body: bytes) -> Any:
     """Returns the tree of a body, or None if it is not JSON."""
     try:
         return msgspec.json.decode(body.removeprefix(BOM_UTF8))
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return None

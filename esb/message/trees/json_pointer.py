@@ -12,6 +12,6 @@ def resolve_pointer(tree: Any, pointer: str) -> Any:
         name = unquote(part).replace("~1", "/").replace("~0", "~")
         try:
             tree = tree[int(name)] if isinstance(tree, list) else tree[name]
-        except (KeyError, IndexError, TypeError, ValueError):
+        except KeyError, IndexError, TypeError, ValueError:
             raise ValueError(f"it refers to #{pointer[:80]}, which is not there") from None
     return tree

@@ -213,7 +213,7 @@ class KnownTags:
         try:
             with noting_guesses(_refuse_guess):  # it must not hold the message either
                 place = call_with(WORK, Work(ignore_guess), self._find_place, parent, form, naming)
-        except (expat.ExpatError, DecodeError, EncodeError):
+        except expat.ExpatError, DecodeError, EncodeError:
             raise UnusualDocument from None
         self._place_count += 1
         self._kept_bytes += 3 * _ENTRY_BYTES + len(form) + len(place.start)

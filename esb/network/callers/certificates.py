@@ -64,7 +64,7 @@ def _read_certificate(der: bytes) -> tuple[Mapping[str, Any], frozenset[str], fl
         names = [f"{labels[type(one)]}:{one.value}" for many in listed for one in many if type(one) in labels]
         spelling = {x509.NameOID.EMAIL_ADDRESS: "emailAddress", x509.NameOID.SERIAL_NUMBER: "serialNumber"}
         subject, issuer = (name.rfc4514_string(spelling) for name in (certificate.subject, certificate.issuer))
-    except (ValueError, x509.InvalidVersion, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
+    except ValueError, x509.InvalidVersion, x509.DuplicateExtension, x509.UnsupportedGeneralNameType:
         raise Unauthorized("the client certificate cannot be read") from None
     claims = {"subject": subject, "issuer": issuer, "names": names, "serial": f"{certificate.serial_number:x}"}
     ends = certificate.not_valid_after_utc.timestamp()

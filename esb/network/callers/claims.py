@@ -105,7 +105,7 @@ def storable(caller: Caller) -> Caller:
     """
     try:
         msgpack.encode(caller.claims)
-    except (OverflowError, ValueError, RecursionError):
+    except OverflowError, ValueError, RecursionError:
         raise Unauthorized("the claims have a number of more than 64 bits, or are nested too deeply") from None
     return caller
 

@@ -200,7 +200,7 @@ class JwtVerifier:
         await self._check_signature(signed)
         try:
             return msgspec.json.decode(signed.payload, type=dict[str, Any])
-        except (msgspec.MsgspecError, ValueError, RecursionError):
+        except msgspec.MsgspecError, ValueError, RecursionError:
             raise Unauthorized("the token has no claims") from None
 
     async def _verify(self, token: str) -> tuple[dict[str, Any], float]:
@@ -220,7 +220,7 @@ class JwtVerifier:
             signed = jws.extract_compact(token.encode(), registry=self._registry)
             self._registry.check_header(signed.protected)
             algorithm = signed.protected["alg"]
-        except (JoseError, ValueError, TypeError, LookupError, AttributeError, RecursionError):
+        except JoseError, ValueError, TypeError, LookupError, AttributeError, RecursionError:
             raise Unauthorized("the token is no signed JWT") from None
         if algorithm not in self._algorithms:
             raise Unauthorized(f"the token is not signed with {' or '.join(self._algorithms)}")

@@ -38,7 +38,7 @@ class PluginCheck:
             async with asyncio.timeout(TIMEOUT_S):
                 found = await self._check(credentials, options)
             caller = msgspec.json.decode(msgspec.json.encode(found), type=Caller)  # as it will be after a restart
-        except (Unauthorized, Busy):
+        except Unauthorized, Busy:
             raise
         except SecretMissing as error:
             raise self._outage.begin(str(error)) from error

@@ -97,7 +97,7 @@ def _read_error(body: bytes, secrets: Iterable[str]) -> tuple[str, str]:
     """
     try:
         refusal = msgspec.json.decode(body, type=_Refusal)
-    except (msgspec.MsgspecError, ValueError, RecursionError):
+    except msgspec.MsgspecError, ValueError, RecursionError:
         return "", ""
     text = ": ".join(filter(None, (refusal.error, refusal.error_description)))
     text = SecretSearch(frozenset(secrets)).hide_in_error(text)
@@ -155,7 +155,7 @@ class ProviderEndpoint:
             raise self.fail(f"it answers with the status {response.status} {response.cause}".rstrip())
         try:
             return msgspec.json.decode(response.body, type=dict[str, Any])
-        except (msgspec.MsgspecError, ValueError, RecursionError):
+        except msgspec.MsgspecError, ValueError, RecursionError:
             raise self.fail("its response is no JSON object") from None
 
     @property

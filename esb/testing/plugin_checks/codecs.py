@@ -104,7 +104,7 @@ def _no_error(trial: ComponentTrial) -> Iterator[None]:
     """Reports any exception in the block as a broken rule (Violation): a codec must accept its own sample."""
     try:
         yield
-    except (Violation, NotTried):
+    except Violation, NotTried:
         raise
     except Exception as error:
         raise Violation(trial.fault(error)) from error

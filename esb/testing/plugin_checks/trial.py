@@ -181,7 +181,7 @@ class ComponentTrial:
             yield task
         except Stuck:
             raise
-        except (Violation, NotTried):
+        except Violation, NotTried:
             await self._close(services, task, stop)
             raise
         await self._close(services, task, stop)

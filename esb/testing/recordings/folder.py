@@ -126,6 +126,6 @@ def media_type_of(body: bytes) -> str:
         return "x-application/hl7-v2+er7"
     try:
         msgspec.json.decode(body)
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         return "text/plain"
     return "application/json"

@@ -126,7 +126,7 @@ def _encode_number(text: str, native: str) -> bytes:
     if text.lstrip("+-").isdecimal() and native != "D":
         try:
             return native.encode() + NUMBERS[ord(native)].pack(int(text))
-        except (TypeError, KeyError, struct.error):
+        except TypeError, KeyError, struct.error:
             return _encode_value(int(text), 1)
     number = Decimal(text)
     places = max(0, -int(number.as_tuple().exponent))

@@ -122,7 +122,7 @@ def _apply_reset(memory: Memory, reset: Reset, memories: Mapping[str, Memory]) -
     try:
         start = reset.values["start"] if len(reset.values) == 1 else ""
         _parse_reset(start)
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         raise ValueError('a stream needs --set start=VALUE, with "earliest", "latest", an offset or a time') from None
     return Memory(reset.at / 1000, memory.generation + 1, reset=reset.id, start=start)
 

@@ -303,6 +303,6 @@ def lacks_messages(body: bytes) -> bool:
     """Whether a response to ReceiveMessage is another document. An empty queue may omit its list."""
     try:
         fields = msgspec.json.decode(body.strip() or b"{}", type=dict[str, msgspec.Raw])
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         return b'"Messages"' not in body  # the library reads more, such as half of a surrogate pair
     return "Messages" not in fields and any(name.lower() in _ERROR_NAMES for name in fields)

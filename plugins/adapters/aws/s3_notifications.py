@@ -88,7 +88,7 @@ def announced_paths(body: str) -> list[str]:
         return _paths(msgspec.json.decode(body))
     except UnknownEvent:
         raise
-    except (AttributeError, KeyError, RecursionError, TypeError, ValueError):
+    except AttributeError, KeyError, RecursionError, TypeError, ValueError:
         raise ValueError("it is no notification of S3") from None
 
 

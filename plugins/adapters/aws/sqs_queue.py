@@ -70,7 +70,7 @@ class Queue:
         found = await self.attributes(*names)
         try:
             return [int(found[name]) for name in names]
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             raise Unavailable(f"{self.service.place} does not name the {names[0]} of the queue") from None
 
 

@@ -140,7 +140,7 @@ class EmptyFolder:
         begun = time.monotonic()
         try:
             return not self._has_files()
-        except (OSError, Unavailable):  # the full poll reports it
+        except OSError, Unavailable:  # the full poll reports it
             return False
         finally:
             self._is_slow = time.monotonic() - begun > SLOW_LISTING_S

@@ -268,7 +268,7 @@ class FileSource:
         finally:
             in_progress.difference_update(free_paths)
 
-    async def _claim_batches(self, folder: Path, ready: Sequence[FileState]) -> AsyncGenerator[list[Path], None]:
+    async def _claim_batches(self, folder: Path, ready: Sequence[FileState]) -> AsyncGenerator[list[Path]]:
         """Claims and yields files in batches of one commit. The next batch is claimed while the current one is
         submitted; if the loop ends early, its files are leftovers for the next poll."""
 

@@ -246,7 +246,7 @@ class FileTarget:
             with path.open("rb") as file:
                 while chunk := file.read(_MAX_INLINE_BYTES):
                     content.add(chunk)
-        except (FileNotFoundError, PermissionError):
+        except FileNotFoundError, PermissionError:
             return False
         with self._replacing:  # the name may have gone to another file during the read
             is_earlier = content.matches and durable_files.read_state(self._folder, name) == state

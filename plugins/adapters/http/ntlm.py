@@ -60,7 +60,7 @@ def _channel_bindings(certificate: bytes) -> GssChannelBindings:
     """Binds the login to the server's certificate (RFC 5929, 4.1), for the Extended Protection of IIS."""
     try:
         algorithm = x509.load_der_x509_certificate(certificate).signature_hash_algorithm
-    except (UnsupportedAlgorithm, ValueError):
+    except UnsupportedAlgorithm, ValueError:
         algorithm = None
     name = "sha256" if algorithm is None or algorithm.name in ("md5", "sha1") else algorithm.name.replace("-", "_")
     return GssChannelBindings(application_data=b"tls-server-end-point:" + hashlib.new(name, certificate).digest())

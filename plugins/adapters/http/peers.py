@@ -67,7 +67,7 @@ def posting_peer(
             writer.write(write_request(message))
             try:
                 answers.append(b"".join(await read_http_message(reader)))
-            except (OSError, EOFError):
+            except OSError, EOFError:
                 return "none"
         return judge(int(answers[-1].split()[1]), answers[-1])
 

@@ -88,7 +88,7 @@ def to_incoming(record: Message, topic: str, partition: str, id_prefix: str) -> 
     time_ms = record.timestamp()[1]
     try:
         pairs: Any = _read_headers(record)
-    except (UnicodeDecodeError, SystemError):
+    except UnicodeDecodeError, SystemError:
         pairs = _UNREADABLE
         record.set_headers(pairs)  # the library keeps a broken list, whose next use ends the process
     problem = Problem("M910", "the name of a header is not UTF-8") if pairs is _UNREADABLE else None

@@ -99,7 +99,7 @@ def signed_content(data: bytes) -> bytes:
         for tag in (_SEQUENCE, _OID, _EXPLICIT, _SEQUENCE, _INTEGER, _SET, _SEQUENCE, _OID, _EXPLICIT):
             (reader.enter if tag in (_SEQUENCE, _EXPLICIT) else reader.skip)(tag)
         reader.copy_octets(content)
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         raise DecodeError("the signed content of the mail (S/MIME) is damaged or missing") from None
     return content.getvalue()
 

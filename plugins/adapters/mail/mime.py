@@ -211,7 +211,7 @@ def text_of(part: MailPart) -> str:
     raw = payload(part)
     try:
         text = raw.decode(encoding_of(part.charset)).replace("\r\n", "\n")
-    except (UnicodeError, LookupError):
+    except UnicodeError, LookupError:
         charset = one_line(part.charset or "utf-8")
         raise DecodeError(f"the text of the mail cannot be read as {charset}. {TAKE_WHOLE}", code="M213") from None
     if part.kind == "text/plain" and part.options.get("format", "").lower() == "flowed":

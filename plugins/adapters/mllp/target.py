@@ -79,7 +79,7 @@ class MllpTarget:
                             sender.read(answer, history)
             except TimeoutError:
                 self._wait.sends_results = False
-            except (OSError, BrokenFrame, MaybeSent):
+            except OSError, BrokenFrame, MaybeSent:
                 connection.close()  # the peer has stored the message
             else:
                 self._wait.sends_results = True

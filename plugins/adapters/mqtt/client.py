@@ -76,7 +76,7 @@ class TolerantClient(paho.Client):
     def _handle_publish(self) -> MQTTErrorCode:
         try:
             return super()._handle_publish()
-        except (MQTTException, UnicodeDecodeError):
+        except MQTTException, UnicodeDecodeError:
             if self.protocol != paho.MQTTv5:
                 raise
         self.on_odd_message(parse_publish(self._in_packet["command"], bytes(self._in_packet["packet"])))

@@ -410,7 +410,7 @@ class FtpSession:
                 port = self._client.parse_epsv_response(reply)[1]
             else:
                 port = self._client.parse_pasv_response(await self._command("PASV"))[1]
-        except (ValueError, IndexError):
+        except ValueError, IndexError:
             port = 0
         if not 0 < port < 65536:
             raise ConnectionError("the server names no port for the data connection")

@@ -36,7 +36,7 @@ class Sessions(Struct, frozen=True):
         async with self.pool.borrow(*deliveries, is_long=is_long) as loan:
             try:
                 yield loan.client
-            except (Refused, Rejected, MaybeSent, Occupied):
+            except Refused, Rejected, MaybeSent, Occupied:
                 loan.keep()
                 raise
             except OSError as error:  # a file that is too large, or a full disk, does not concern the other sessions

@@ -376,7 +376,7 @@ async def _connect(
                 x509_trusted_certs=None,
                 **(_LEGACY_ALGORITHMS if legacy else {}),
             )
-        except (asyncssh.HostKeyNotVerifiable, asyncssh.KeyExchangeFailed, asyncssh.ConnectionLost, ConnectionError):
+        except asyncssh.HostKeyNotVerifiable, asyncssh.KeyExchangeFailed, asyncssh.ConnectionLost, ConnectionError:
             if not unknown:
                 raise
             others = [name for name in algorithms if name not in unknown[-1].sig_algorithms]

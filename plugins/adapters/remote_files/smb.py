@@ -163,7 +163,7 @@ class SmbSession:
         file = await self._call(open_file, *arguments)
         try:
             yield file
-        except (Refused, EsbError):
+        except Refused, EsbError:
             await self._call(file.close)
             raise
         if file.connected:

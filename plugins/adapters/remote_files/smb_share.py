@@ -97,7 +97,7 @@ class SmbShare:
         """Returns the next entries of an open folder, or None after the last ones."""
         try:
             found = folder.query_directory("*", FileInformationClass.FILE_FULL_DIRECTORY_INFORMATION)
-        except (NoMoreFiles, NoSuchFile):  # the second: the top of an empty share has not even "."
+        except NoMoreFiles, NoSuchFile:  # the second: the top of an empty share has not even "."
             return None
         return [entry for entry in map(_read_entry, found) if entry.name not in ("", ".", "..")]
 

@@ -168,7 +168,7 @@ class RemoteTarget:
         try:
             name = await (self._write_and_rename if self._options.rename else self._write_in_place)(session, upload)
             await self._write_marker(session, upload)
-        except (Vanished, Rejected, Occupied):
+        except Vanished, Rejected, Occupied:
             self._sent.pop(upload.token, None)  # the next attempt begins anew
             raise
         except BaseException:

@@ -187,7 +187,7 @@ class Schemas:
         """
         try:
             return Payload(payload.tag, self._order.apply(payload.xml, self._declared(shape), "inner"))
-        except (DecodeError, EncodeError):  # the findings of a check say more
+        except DecodeError, EncodeError:  # the findings of a check say more
             return payload
 
     def check_values(self, values: bytes) -> None:

@@ -121,7 +121,7 @@ def _seconds(text: str) -> float:
     try:
         moment = datetime.fromisoformat(text.strip())
         return moment.replace(tzinfo=moment.tzinfo or UTC).timestamp()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise security_fault("InvalidSecurity", "a time in the security header is missing or invalid") from None
 
 

@@ -217,7 +217,7 @@ def _binary(value: Any) -> bytes:
     try:
         letters = "".join(map(str.strip, value.splitlines())) if isinstance(value, str) else value
         return b64decode(letters, validate=True)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise ValueError("a binary column takes a Base64 string") from None
 
 

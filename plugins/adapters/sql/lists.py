@@ -432,7 +432,7 @@ GROUP BY {names} HAVING SUM(esb_gone) > 0 ORDER BY SUM(esb_gone) * 1e0 / SUM(esb
         }
         return ", ".join(dialect.name(name) + endings.get(name, "") for name in key)
 
-    async def _pieces(self) -> AsyncGenerator[Piece, None]:
+    async def _pieces(self) -> AsyncGenerator[Piece]:
         """Yields the rows of the delivered list in batches, from its start, and counts them.
 
         Raises Rejected for a held row without a known key.

@@ -75,7 +75,7 @@ def time_of_day(value: Any, scale: int | None, zones: DatabaseZones, *, has_offs
     """Parses a time of day for a time column, which keeps a UTC offset if `has_offset`."""
     try:
         moment = time.fromisoformat("" if _MISREAD_TIME.match(value) else value)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise UnknownForm("the column takes a string such as 19:30:00") from None
     _check_fraction(_FRACTION.search(value), scale)
     if moment.tzinfo is not None and not has_offset:
@@ -123,7 +123,7 @@ def interval(text: str, scale: int | None) -> str:
 def _parse(value: Any, example: str) -> datetime:
     try:
         return read_moment(value)
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         raise UnknownForm(f"the column takes a string such as {example}") from None
 
 

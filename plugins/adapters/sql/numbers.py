@@ -42,7 +42,7 @@ def exact(value: Any, scale: int | None) -> int | Decimal:
     try:
         number = Decimal(value if is_number(value) else "")
         whole, _, fraction = spell_number(number).partition(".")
-    except (InvalidOperation, ValueError):
+    except InvalidOperation, ValueError:
         raise ValueError(NO_NUMBER) from None
     places = len(fraction.rstrip("0")) or len(whole.rstrip("0")) - len(whole)
     if scale is not None and places > scale and number:

@@ -55,7 +55,7 @@ async def _if_visible(columns: Awaitable[Sequence[Column]]) -> Sequence[Column]:
         return await columns
     except ConnectionLost:
         raise
-    except (Unavailable, Unauthorized):  # a statement may write to a table that its user cannot read
+    except Unavailable, Unauthorized:  # a statement may write to a table that its user cannot read
         return ()
 
 

@@ -189,7 +189,7 @@ class Connections:
         for table in tables:
             try:
                 found = await in_time(ask_about(database, database.dialect.triggers, table))
-            except (ConnectionLost, QueryTimeout):
+            except ConnectionLost, QueryTimeout:
                 raise
             except DeliveryError:  # the user may not see the catalogue
                 return None

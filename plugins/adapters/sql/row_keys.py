@@ -38,7 +38,7 @@ class RowKey(Struct, frozen=True):
     def __call__(self, body: bytes) -> str | None:
         try:
             return self.of_row(_decode_row(body))
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return ANY_ROWS
 
     def of_row(self, row: Mapping[str, Any]) -> str | None:
@@ -78,7 +78,7 @@ class ListKey(RowKey, frozen=True):
         scope = RowKey(self.scope)
         try:
             return {f"IN {scope.of_row(row) or ''}" for piece in reader.read(chunks) for row in piece.rows}
-        except (Rejected, ValueError, RecursionError):
+        except Rejected, ValueError, RecursionError:
             return {ANY_ROWS}
 
 

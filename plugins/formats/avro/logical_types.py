@@ -255,5 +255,5 @@ def read_default(value: Any, schema: Any, named: Mapping[str, Any], *, is_logica
         value = reader(value, schema, None) if reader else value
         is_converted_later = isinstance(value, Marked) and schema["type"] in ("float", "double")
         return value.value if is_converted_later else value
-    except (ValueError, TypeError, AttributeError, OverflowError):  # a default of another branch, such as null
+    except ValueError, TypeError, AttributeError, OverflowError:  # a default of another branch, such as null
         return value

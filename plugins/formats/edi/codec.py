@@ -81,7 +81,7 @@ def _fingerprint(tree: Any) -> int | None:
     """
     try:
         return hash(msgspec.msgpack.encode(tree, enc_hook=str))
-    except (TypeError, ValueError, OverflowError, RecursionError):
+    except TypeError, ValueError, OverflowError, RecursionError:
         return None
 
 

@@ -141,7 +141,7 @@ def _with_local_time(given: Mapping[str, Any], place: str, zone: tzinfo) -> Mapp
         if not isinstance(moment, datetime):
             return given
         return {**given, "date": moment if moment.tzinfo is None else moment.astimezone(zone)}
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise EncodeError(f"{place}.date is not a date", place=f"{place}.date") from None
 
 

@@ -161,7 +161,7 @@ def _format_text(value: Any, place: str) -> str:
         return value
     try:
         return spell_scalar(value)
-    except (ValueError, AttributeError):
+    except ValueError, AttributeError:
         raise EncodeError(f"a field holds no {type(value).__name__}", code="M227", place=place) from None
 
 

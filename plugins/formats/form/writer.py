@@ -70,7 +70,7 @@ def _from_base64(text: Any) -> bytes:
 def _file(name: str, value: Mapping[str, Any], place: str) -> FormField:
     try:
         content = value["content"] if isinstance(value["content"], bytes) else _from_base64(value["content"])
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         raise EncodeError("the content of a file must be in Base64", place=f"{place}.content") from None
     return FormField(name, content, _text(value["name"], place), _text(value["type"], place))
 
@@ -80,7 +80,7 @@ def _text(value: Any, place: str) -> str:
         return value or ""
     try:
         return spell_scalar(value)
-    except (ValueError, AttributeError):
+    except ValueError, AttributeError:
         raise EncodeError(f"this {type(value).__name__} cannot be a value of a form", place=place) from None
 
 

@@ -120,7 +120,7 @@ def _composite_field(path: str) -> str:
     """Returns the HL7 field at the end of a path, such as `PID.5`, if it can have components, and else ""."""
     try:
         keys = numbered_path(TreePath.parse(f"body.{path.replace('-', '.')}", ("body",), choices=True)).path.keys
-    except (ValueError, MessageError):
+    except ValueError, MessageError:
         return ""
     if len(keys) < 2 or not SEGMENT_NAME.fullmatch(keys[-2]) or not keys[-1].isdigit():
         return ""

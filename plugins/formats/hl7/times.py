@@ -86,7 +86,7 @@ def _fixed(offset: timedelta) -> timezone:
 def _named_zone(name: Any, function: str) -> tzinfo:
     try:
         return _offset(name) if re.fullmatch(_OFFSET, name) else ZoneInfo(name)
-    except (KeyError, ValueError, OSError, TypeError):
+    except KeyError, ValueError, OSError, TypeError:
         message = f"{function}: {shown(name)} is not a time zone. Write for example Europe/Berlin or +02:00"
         raise ExpressionError(message, code="M259") from None
 

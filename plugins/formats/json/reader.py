@@ -156,7 +156,7 @@ class Reader:
         """Parses with msgspec. Python's parser takes over to name a fault, or when a key may occur twice."""
         try:
             tree = _parse_fast(body)
-        except (msgspec.DecodeError, UnicodeError, RecursionError, ArithmeticError):
+        except msgspec.DecodeError, UnicodeError, RecursionError, ArithmeticError:
             return self._parse_slowly(body, self._parse_checked, escapes=True)
         if self.keep_last:
             return tree

@@ -69,7 +69,7 @@ def _fill(message: Any, value: Any, place: str, depth: int, writing: Writing) ->
     elif (to_fields := connect_messages.writer_of(message_type)) is not None:
         try:
             fields = to_fields(value)
-        except (ValueError, TypeError):
+        except ValueError, TypeError:
             _refuse(f"a value of {name}", value, place)
         _fill_fields(message, fields, place, depth, writing)
     else:
@@ -140,7 +140,7 @@ def _fill_time(message: Any, value: Any, place: str) -> None:
     is_moment = message.DESCRIPTOR.full_name == scalars.TIMESTAMP
     try:
         message.seconds, message.nanos = (scalars.read_timestamp if is_moment else scalars.read_duration)(value)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         _refuse("a time with its offset" if is_moment else 'a duration such as "1.5s"', value, place)
 
 

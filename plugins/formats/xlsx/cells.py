@@ -140,7 +140,7 @@ def respell_date(text: str, reader: NumberReader | None, epoch: datetime) -> str
     """Gives the ISO text of a date cell (type `d`) the spelling that `reader` gives the same date as a number."""
     try:
         value = None if _OFFSET.search(text) else from_ISO8601(text)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         value = None
     if value is None:
         return text

@@ -154,7 +154,7 @@ def parse_moment(text: str) -> date | time | timedelta:
         if text[2:3] == ":":
             return time.fromisoformat(text).replace(tzinfo=None)
         return read_moment(text) if "T" in text else date.fromisoformat(text[:10])  # a day may have an offset
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise EncodeError(f'"{cell_text(text)[:40]}" is not a date', code="M892") from None
 
 

@@ -14,7 +14,7 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import lru_cache
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from lxml import etree
 
@@ -22,7 +22,7 @@ from esb import DecodeError, Encoding, as_declared, decode_declared, prepare_lxm
 
 prepare_lxml()
 
-Element: TypeAlias = Any
+type Element = Any
 """An lxml element. The stubs of lxml are too wide: they declare `str | bytes` where only texts can occur."""
 
 WHITESPACE: Final = " \t\r\n"

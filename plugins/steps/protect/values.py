@@ -71,7 +71,7 @@ def decrypt(keys: Keys, value: Any) -> Any:
             raise InvalidTag
         size = NONCE_BYTES if kind == "enc" else 0
         plain = _cipher(key, kind).decrypt(sealed[size:], [sealed[:size]] if size else None)
-    except (InvalidTag, ValueError):
+    except InvalidTag, ValueError:
         raise MessageError("was changed or cut after it was encrypted", code="M680") from None
     return plain[1:] if plain[:1] == b"b" else _READERS[plain[:1]](plain[1:].decode(errors="surrogatepass"))
 

@@ -342,7 +342,7 @@ async def test_a_dead_worker_is_started_again_and_nothing_is_lost_whatever_the_c
             for n in range(start, start + 150):
                 try:
                     status, _ = await crew.post(session, "orders", id=n)
-                except (aiohttp.ClientError, OSError):
+                except aiohttp.ClientError, OSError:
                     continue
                 if status == 202:
                     acknowledged.add(n)

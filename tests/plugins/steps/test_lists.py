@@ -96,7 +96,7 @@ def values_of(document: str | bytes) -> Counter[Any]:
         for read in (Decimal, datetime.fromisoformat):
             try:
                 return read(text.strip())
-            except (ValueError, ArithmeticError):
+            except ValueError, ArithmeticError:
                 continue
         return {"true": 1, "false": 0}.get(text.strip(), text.strip())
 

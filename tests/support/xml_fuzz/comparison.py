@@ -56,7 +56,7 @@ def outcome_of(read: Callable[[], Any]) -> Outcome:
     INTERLEAVING.name = ""
     try:
         return Outcome("read", repr(read()), INTERLEAVING.name)
-    except (NotSimple, NeedsWholeDocument):
+    except NotSimple, NeedsWholeDocument:
         return Outcome("declined")
     except DecodeError as error:
         return Outcome("refused", f"{error.code} {error}")

@@ -117,7 +117,7 @@ class ContractFlow:
                 for direction, change in find_incompatibilities(folder, given, wanted, compiled)
                 if direction == "backward" and change.is_certain
             ]
-        except (ConfigError, ValueError, OSError):
+        except ConfigError, ValueError, OSError:
             return  # reported when the steps are opened
         changes = join_first([f"{change.place} {change.message}" for change in found], MAX_NAMED_FIELDS, "; ")
         if found:

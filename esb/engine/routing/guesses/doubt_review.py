@@ -167,7 +167,7 @@ def call_with_rows(doubt: Doubt, plan: Callable[[], T], *, times: int) -> T | No
             planning_with(tried_doubt=doubt, row_times=times, logs_faults=False, missed_rows=None, passed_steps=None),
         ):
             return plan()
-    except (PlanEnded, MessageError):
+    except PlanEnded, MessageError:
         return None
 
 

@@ -332,7 +332,7 @@ def read_deliveries(db: sqlite3.Connection, numbers: Iterable[int]) -> list[Stor
     return list(iter_deliveries(db, numbers))
 
 
-def iter_deliveries(db: sqlite3.Connection, numbers: Iterable[int]) -> Generator[StoredDelivery, None, None]:
+def iter_deliveries(db: sqlite3.Connection, numbers: Iterable[int]) -> Generator[StoredDelivery]:
     """Yields the deliveries row by row. Close it when it is not read to its end: it holds a read transaction."""
     with closing(db.execute(_READ, (msgspec.json.encode(list(numbers)),))) as cursor:
         for delivery in map(_delivery, marking_damage(cursor, _STORED)):

@@ -124,7 +124,7 @@ class BodyFile(Struct, frozen=True):
             f"damaged body: {self.folder.name}/{self.name} has changed since it was accepted. Restore it from a backup"
         )
 
-    async def stream(self, sha256: bytes | None = None) -> AsyncGenerator[bytes, None]:
+    async def stream(self, sha256: bytes | None = None) -> AsyncGenerator[bytes]:
         """The body in pieces, which are read in a thread. Raises the errors of `read`, before the last piece."""
         digest = hashlib.sha256()
 

@@ -39,12 +39,12 @@ def _reading(name: str) -> Iterator[None]:
         raise StoreError(f"body {name} cannot be read: {error.strerror}") from error
 
 
-def _pieces_of(file: BodyFile) -> Generator[bytes, None, None]:
+def _pieces_of(file: BodyFile) -> Generator[bytes]:
     with _reading(file.name):
         yield from file.pieces()
 
 
-def _pieces_of_source(path: Path) -> Generator[bytes, None, None]:
+def _pieces_of_source(path: Path) -> Generator[bytes]:
     """Reads a source's file. Links are not followed."""
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
@@ -128,7 +128,7 @@ class BodyFiles:
             sheet.write(body)
             return self._track(sheet.finish())
 
-    def _write_pieces(self, pieces: Generator[bytes, None, None], limit: int | None) -> NewBody:
+    def _write_pieces(self, pieces: Generator[bytes], limit: int | None) -> NewBody:
         with contextlib.closing(pieces):
             piece = next(pieces, b"")
             if len(piece) <= MAX_INLINE_BYTES:

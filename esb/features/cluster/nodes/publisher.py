@@ -322,7 +322,7 @@ class Publisher:
             return delivery.content if len(delivery.content) <= self._max_bytes else None
         try:
             return await self._store.body_rows.read(delivery.body_id) if delivery.size <= self._max_bytes else None
-        except (StoreError, OSError):
+        except StoreError, OSError:
             return None  # the lane fails with the same error and reports it
 
     async def _send(self, frame: OutgoingFrame) -> bool:

@@ -355,7 +355,7 @@ class SharedPosition:
                 if data is None
                 else msgspec.msgpack.decode(self._frames.open(data).data, type=BrokerPosition)
             )
-        except (msgspec.DecodeError, UnicodeDecodeError):
+        except msgspec.DecodeError, UnicodeDecodeError:
             self._warn("S722 its position at the broker is damaged or has an unknown key, so messages may be repeated")
             return BrokerPosition()
 

@@ -52,7 +52,7 @@ async def read_before_start(config: Config) -> Register:
 def _decode(mark: bytes | None) -> Register:
     try:
         return decode_register(mark)
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         log.warning("S722 the names of the sources at the broker are damaged, so this node uses its own")
         return Register()
 
@@ -111,7 +111,7 @@ class SharedRegister(GroupRegister):
             self._has_news.clear()
             try:
                 await self._send()
-            except (MarkUnavailable, FrameRejected, Unconfirmed, Disconnected):
+            except MarkUnavailable, FrameRejected, Unconfirmed, Disconnected:
                 self._has_news.set()
                 await asyncio.sleep(RETRY_DELAY_S)
 

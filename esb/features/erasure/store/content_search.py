@@ -131,7 +131,7 @@ class ContentSearch:
                 data = zlib.decompressobj().decompress(data, MAX_ARCHIVE_BYTES)
         try:
             leaves = list(_leaves(msgspec.msgpack.decode(data))) if data[:1] >= b"\x80" else [data]
-        except (ValueError, TypeError, RecursionError, msgspec.DecodeError):
+        except ValueError, TypeError, RecursionError, msgspec.DecodeError:
             leaves = [data]
         return self.search_all(leaves)
 

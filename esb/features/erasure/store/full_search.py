@@ -144,7 +144,7 @@ class FullSearch:
                 result = self._content.search(body_file_of(self._folder, name).pieces())
             except FileNotFoundError:  # it was pruned just now
                 continue
-            except (OSError, EsbError):
+            except OSError, EsbError:
                 result = ContentMatch.UNREADABLE
             if result:
                 self._bodies[int(name)] = result
@@ -224,7 +224,7 @@ class FullSearch:
                             for row in rows:
                                 self._add_file(file, search_draft(self._content, row))
                         yield
-        except (EsbError, sqlite3.Error):
+        except EsbError, sqlite3.Error:
             self._add_file(file, ContentMatch.UNREADABLE)
 
     def _search_file(self, path: Path, ignored: ContentMatch = ContentMatch.NOTHING, tests: Path | None = None) -> None:
@@ -233,7 +233,7 @@ class FullSearch:
             result = ContentMatch.FOUND if is_named else search_file(self._content, path) & ~ignored
         except FileNotFoundError:
             return
-        except (OSError, EsbError):
+        except OSError, EsbError:
             result = ContentMatch.UNREADABLE
         self._add_file(path, result, tests)
 

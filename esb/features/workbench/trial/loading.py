@@ -121,7 +121,7 @@ def load_steps(job: Job, registry: Registry, failed: LoadedWork) -> Iterator[Loa
         values = syntax.parse("".join(item.text for item in sections if item.key == f"route.{route}"), "")
         steps: list[Any] = list(values["route"][route]["do"])
         target = next((one for one in values["route"][route].get("to", ()) if NAME_PATTERN.fullmatch(one)), "out")
-    except (ConfigError, LookupError, TypeError):
+    except ConfigError, LookupError, TypeError:
         return
     at = next((at for at, step in enumerate(steps) if isinstance(step, Mapping) and "read" in step), -1)
     tries: list[tuple[Literal["steps", "read"], list[Any], tuple[str, ...]]] = [

@@ -93,7 +93,7 @@ class TolerantMapping(ScopedMapping):
     def apply(self, message: Message, /) -> Any:
         try:
             return super().apply(message)
-        except (StepTimeout, BudgetExceeded):
+        except StepTimeout, BudgetExceeded:
             raise
         except MessageError:
             if not self._trial.is_tolerant:
@@ -127,7 +127,7 @@ class FieldWalk:
             with noting_missed_rows() as missed:
                 try:
                     field.put(tree, self._evaluate(field, scope, items, path))
-                except (StepTimeout, BudgetExceeded):
+                except StepTimeout, BudgetExceeded:
                     raise
                 except MessageError as error:
                     self._report(FieldError(field, error, items, path, missed[-1] if missed else None))

@@ -50,7 +50,7 @@ async def with_doubts(
     for worker, digests in asked.items():
         try:
             known |= await workers.request(worker, DigestRequest(acceptances[0].source, digests), set[bytes])
-        except (Busy, StoreError):
+        except Busy, StoreError:
             known |= digests
     return [_with_doubt(acceptance, known) for acceptance in acceptances]
 

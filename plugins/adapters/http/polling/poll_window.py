@@ -89,7 +89,7 @@ def parse_time(value: Any, zone: tzinfo) -> int:
         moment = datetime.fromisoformat(str(value))
         seconds = int(moment.replace(tzinfo=moment.tzinfo or zone).timestamp())
         as_time(seconds)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise ValueError(f'"{value!s:.40}" is no day or time such as 2026-03-01T08:00:00Z') from None
     return seconds
 
@@ -99,7 +99,7 @@ def time_of_header(date: str) -> int | None:
     try:
         moment = parsedate_to_datetime(date)
         return int(moment.replace(tzinfo=moment.tzinfo or UTC).timestamp())
-    except (ValueError, TypeError, OverflowError):
+    except ValueError, TypeError, OverflowError:
         return None
 
 

@@ -260,7 +260,7 @@ async def accept_all(accept: Accept, messages: Sequence[Incoming], context: Cont
         except MessageError as error:
             _log_refusal(error, context)
             return
-        except (Busy, StoreError):
+        except Busy, StoreError:
             await context.clock.sleep(RETRY_DELAY_S)
 
 

@@ -49,7 +49,7 @@ def make_decompressor(request: web.BaseRequest) -> Decompressor | None:
     return Decompressor(encoding.strip().lower())
 
 
-async def read_body(request: web.BaseRequest, limits: BodyLimits) -> bytes | AsyncGenerator[bytes, None]:
+async def read_body(request: web.BaseRequest, limits: BodyLimits) -> bytes | AsyncGenerator[bytes]:
     """Returns the whole body, or a stream if it is larger than MAX_INLINE_BYTES. Raises RequestRefused; the stream
     raises BodyBroken."""
     decompressor = make_decompressor(request) if limits.unpacks else None
@@ -75,8 +75,8 @@ async def read_whole_body(request: web.BaseRequest, limits: BodyLimits) -> bytes
 
 
 async def check_beginning(
-    body: bytes | AsyncGenerator[bytes, None], check: Callable[[bytes], None]
-) -> bytes | AsyncGenerator[bytes, None]:
+    body: bytes | AsyncGenerator[bytes], check: Callable[[bytes], None]
+) -> bytes | AsyncGenerator[bytes]:
     """Calls `check` with the beginning of a body, and returns the body. Raises the errors of `check`."""
     begin, whole = await peek(body)
     try:
@@ -88,7 +88,7 @@ async def check_beginning(
     return whole
 
 
-async def peek(body: bytes | AsyncIterator[bytes]) -> tuple[bytes, bytes | AsyncGenerator[bytes, None]]:
+async def peek(body: bytes | AsyncIterator[bytes]) -> tuple[bytes, bytes | AsyncGenerator[bytes]]:
     """Returns the beginning of a body, and the whole body to read instead."""
     if isinstance(body, bytes):
         return body, body
@@ -96,7 +96,7 @@ async def peek(body: bytes | AsyncIterator[bytes]) -> tuple[bytes, bytes | Async
     return first, _put_back(first, body)
 
 
-async def _put_back(first: bytes, rest: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
+async def _put_back(first: bytes, rest: AsyncIterator[bytes]) -> AsyncGenerator[bytes]:
     """Yields a piece that was read already, and then the rest of its stream."""
     try:
         yield first
@@ -107,7 +107,7 @@ async def _put_back(first: bytes, rest: AsyncIterator[bytes]) -> AsyncGenerator[
             await rest.aclose()
 
 
-async def collect(body: bytes | AsyncGenerator[bytes, None]) -> bytes:
+async def collect(body: bytes | AsyncGenerator[bytes]) -> bytes:
     """Reads a body into memory. Raises RequestRefused."""
     if isinstance(body, bytes):
         return body
@@ -117,9 +117,7 @@ async def collect(body: bytes | AsyncGenerator[bytes, None]) -> bytes:
         raise broken.refused from broken
 
 
-async def _replay_and_continue(
-    buffered: list[bytes], pieces: AsyncGenerator[bytes, None]
-) -> AsyncGenerator[bytes, None]:
+async def _replay_and_continue(buffered: list[bytes], pieces: AsyncGenerator[bytes]) -> AsyncGenerator[bytes]:
     """Yields the buffered pieces and then the others. A refusal becomes BodyBroken, because `accept` is reading."""
     try:
         async with aclosing(pieces):
@@ -133,7 +131,7 @@ async def _replay_and_continue(
 
 async def _read_pieces(
     request: web.BaseRequest, limits: BodyLimits, decompressor: Decompressor | None
-) -> AsyncGenerator[bytes, None]:
+) -> AsyncGenerator[bytes]:
     """Yields the unpacked body as it arrives. Raises RequestRefused if it is too large, too slow or damaged."""
     loop = asyncio.get_running_loop()
     started = loop.time()

@@ -20,7 +20,7 @@ def _parse_json(body: bytes) -> Any:
     """Returns the tree of a body, or None if it is not JSON."""
     try:
         return msgspec.json.decode(body)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return None
 
 

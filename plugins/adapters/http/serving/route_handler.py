@@ -376,7 +376,7 @@ class RouteHandler:
 
 async def _accept_stream(incoming: Incoming, accept: Accept) -> Accepted:
     """Accepts a message whose body is still arriving, and closes its stream."""
-    async with aclosing(cast("AsyncGenerator[bytes, None]", incoming.body)):
+    async with aclosing(cast("AsyncGenerator[bytes]", incoming.body)):
         return await accept(incoming)
 
 

@@ -293,7 +293,7 @@ class Postgresql:
             await self._connection.execute(self._begin)
             try:
                 yield
-            except (asyncpg.PostgresError, asyncpg.InterfaceError):
+            except asyncpg.PostgresError, asyncpg.InterfaceError:
                 if not self._connection.is_closed():
                     await self._connection.execute("ROLLBACK")
                 raise

@@ -323,6 +323,6 @@ def _parse_mark(column: str, values: dict[str, str], like: Watermark | None) -> 
     mark = Watermark(like.kind if like else "int" if text.isdecimal() else "str", text)
     try:
         _ = mark.value
-    except (ValueError, InvalidOperation):
+    except ValueError, InvalidOperation:
         raise ValueError(f'{column} is a value such as {like.text if like else 1}, not "{text:.40}"') from None
     return mark

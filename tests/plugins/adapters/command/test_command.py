@@ -92,7 +92,7 @@ def is_alive(pid: int) -> bool:
     """Whether it runs; what only waits to be fetched does not."""
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return False
 
 

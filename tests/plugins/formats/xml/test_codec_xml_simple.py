@@ -111,7 +111,7 @@ def random_element(name: str, model: dict[str, Any], dice: random.Random, gap: s
 def is_read_by_pattern(reader: SimpleReader, text: str) -> bool:
     try:
         reader.patterns["a"].document(text)
-    except (OtherShape, KeyError):
+    except OtherShape, KeyError:
         return False
     return True
 

@@ -38,7 +38,7 @@ def is_same_json(db: sqlite3.Connection, first: NewBody | None, second: NewBody,
     try:
         read = _json_by_value if by_value else _json_as_written
         return bool(read(_read_body(db, first)) == read(_read_body(db, second)))
-    except (ValueError, ArithmeticError, RecursionError, OSError):
+    except ValueError, ArithmeticError, RecursionError, OSError:
         return False
 
 
