@@ -1,18 +1,14 @@
-"""Divides items into groups, by a key or by their number. Groups and their members keep the order of the items."""
+"""Divides items into groups by a key. Groups and their members keep the order of the items."""
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import TypeVar
-
-Key = TypeVar("Key")
-Item = TypeVar("Item")
+from collections.abc import Callable, Iterable
 
 
-def group_by(items: Iterable[Item], key: Callable[[Item], Key]) -> dict[Key, list[Item]]:
+def group_by[Key, Item](items: Iterable[Item], key: Callable[[Item], Key]) -> dict[Key, list[Item]]:
     """The items of each key. Unlike for `itertools.groupby`, they need not be sorted."""
     return group_pairs((key(item), item) for item in items)
 
 
-def group_pairs(pairs: Iterable[tuple[Key, Item]]) -> dict[Key, list[Item]]:
+def group_pairs[Key, Item](pairs: Iterable[tuple[Key, Item]]) -> dict[Key, list[Item]]:
     """Like `dict(pairs)`, with all items of each key instead of the last."""
     groups: dict[Key, list[Item]] = {}
     for key, item in pairs:
@@ -20,11 +16,6 @@ def group_pairs(pairs: Iterable[tuple[Key, Item]]) -> dict[Key, list[Item]]:
     return groups
 
 
-def first_of_each(items: Iterable[Item], key: Callable[[Item], object]) -> list[Item]:
+def first_of_each[Item](items: Iterable[Item], key: Callable[[Item], object]) -> list[Item]:
     """The first item of each key."""
     return [group[0] for group in group_by(items, key).values()]
-
-
-def batched(items: Sequence[Item], size: int) -> Iterator[Sequence[Item]]:
-    """Slices of this size; the last may be shorter. `itertools` has it only from Python 3.12."""
-    return (items[start : start + size] for start in range(0, len(items), size))

@@ -8,6 +8,7 @@ import sqlite3
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import AsyncExitStack
 from functools import partial
+from itertools import batched
 from pathlib import Path
 from time import thread_time
 from typing import Final
@@ -33,7 +34,7 @@ from esb.engine.store.sqlite.body_file import body_file_of
 from esb.engine.store.staged.open_messages import messages_with_answers, read_newest
 from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import BodyDamaged, ConfigError, NotReady
-from esb.groups import batched, group_pairs
+from esb.groups import group_pairs
 from esb.message.message import Message
 from esb.plugin.registry import Registry
 from esb.plugin.watchdog import Watchdog

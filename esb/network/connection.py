@@ -281,7 +281,7 @@ class Connection(asyncio.Protocol):
     def close(self) -> None:
         """Closes the connection after the buffered bytes are written."""
         self._set_end(ConnectionAbortedError("the connection was closed"), is_cut_off=True)
-        if not self._transport.is_closing():  # in Python 3.11.2 a TLS transport that is closed twice cannot abort
+        if not self._transport.is_closing():  # a TLS transport that is closed twice cannot abort
             self._transport.close()
 
     async def aclose(self, seconds: float = 1.0) -> None:

@@ -85,6 +85,6 @@ def _cached_context(
         context.load_default_certs()
     if legacy:
         context.minimum_version = ssl.TLSVersion.MINIMUM_SUPPORTED
-        context.options |= 0x4  # ssl.OP_LEGACY_SERVER_CONNECT, which Python 3.11 lacks
+        context.options |= ssl.OP_LEGACY_SERVER_CONNECT
         context.set_ciphers("DEFAULT:@SECLEVEL=0")
     return context

@@ -17,7 +17,7 @@ import traceback
 import types
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Generator, Iterator
 from concurrent.futures import Future
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from functools import partial
 from itertools import takewhile
 from typing import Any, NamedTuple, ParamSpec, TypeVar
@@ -67,19 +67,7 @@ def allow_waiting(seconds: float) -> Iterator[None]:
 
 def raise_in_thread(thread: int, error: type[BaseException] | None) -> None:
     """Raises the error in a thread when that next runs Python code. None withdraws an error that has not arrived."""
-    set_error = ctypes.pythonapi.PyThreadState_SetAsyncExc
-    if error is None and thread == threading.get_ident():
-        # Python 3.11 keeps a flag for the whole process until some thread gets an error, and traced code spins on it.
-        with suppress(_Withdrawn):
-            set_error(ctypes.c_ulong(thread), ctypes.py_object(_Withdrawn))
-            while True:
-                pass
-    else:
-        set_error(ctypes.c_ulong(thread), error and ctypes.py_object(error))
-
-
-class _Withdrawn(BaseException):
-    """A dummy error that a thread raises in itself and catches, to replace a pending error of `raise_in_thread`."""
+    ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread), error and ctypes.py_object(error))
 
 
 class StepStopped(StepTimeout):

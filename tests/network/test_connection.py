@@ -15,7 +15,7 @@ from esb.network.connection import Connection
 @pytest.mark.slow
 @pytest.mark.parametrize("first", ["close", "end_sending"])
 async def test_a_tls_connection_can_be_cut_off_after_it_was_closed_twice(first, tmp_path):
-    """In Python 3.11.2 the second `close` of a TLS transport makes its `abort` fail."""
+    """After the second `close` of a TLS transport, its `abort` does nothing."""
     authority, loop = Authority(tmp_path), asyncio.get_running_loop()
     accepted = loop.create_future()
 

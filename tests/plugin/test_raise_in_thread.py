@@ -16,5 +16,4 @@ print((lambda: "returned")())
 
 @pytest.mark.slow
 def test_a_debugger_or_a_coverage_tool_goes_on_after_a_withdrawal() -> None:
-    """Python 3.11 keeps a flag for the whole process until some thread gets an error, and traced code spins on it."""
     assert subprocess.check_output([sys.executable, "-c", TRACED], text=True, timeout=60) == "returned\n"

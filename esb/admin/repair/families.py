@@ -10,6 +10,7 @@ import sqlite3
 from collections.abc import Iterator, Sequence
 from contextlib import closing, suppress
 from functools import cache, partial
+from itertools import batched
 from pathlib import Path
 from typing import Any, Final
 
@@ -45,7 +46,6 @@ from esb.engine.store.staged.open_messages import messages_with_answers, stored_
 from esb.engine.store.staged.stages import OpenMessage
 from esb.engine.store.staged.step_requests import read_sender_answer
 from esb.errors import BodyDamaged, StoreError
-from esb.groups import batched
 from esb.message.built_request import BuiltRequest
 from esb.message.csv.joined_rows import UNSTORED_KEY, DeliveryRows, Layout, read_part_rows
 from esb.message.delivery_marks import RESPONSE_ROUTE_KEY, UNEDITED_KEY, VARIABLES_KEY

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import batched
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -16,7 +17,6 @@ from esb.cli.monitoring.status_problems import STATE_OF_KIND
 from esb.cli.options import combine_options
 from esb.cli.output import CommandError, print_next, print_response
 from esb.cli.terminal import print_line
-from esb.groups import batched
 
 if TYPE_CHECKING:
     from esb.admin.held.dead_letter_commands import Discarded, HeldPage

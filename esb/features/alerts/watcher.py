@@ -10,6 +10,7 @@ import logging
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import batched
 from typing import Any, Final
 
 import msgspec
@@ -41,7 +42,6 @@ from esb.features.alerts.records import (
     save_incidents,
 )
 from esb.features.alerts.trends import Trends
-from esb.groups import batched
 from esb.message.part_names import Names
 from esb.plugin.remote_steps import requested_route
 from esb.redaction import one_line

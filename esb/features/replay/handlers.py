@@ -7,6 +7,7 @@ import asyncio
 import re
 from collections.abc import Mapping, Sequence
 from functools import partial
+from itertools import batched
 from typing import Annotated, Any, Final, TypedDict, TypeVar, cast, get_args
 
 from msgspec.structs import asdict, replace
@@ -68,7 +69,6 @@ from esb.features.replay.trials import (
     warn_of_kept_ids,
 )
 from esb.features.replay.unfinished import is_unfinished, read_command
-from esb.groups import batched
 from esb.message.delivery_marks import planned_values
 from esb.plugin.option_types import Duration, Rate
 

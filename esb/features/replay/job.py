@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
-from itertools import chain
+from itertools import batched, chain
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -44,7 +44,7 @@ from esb.features.replay.records import Phase
 from esb.features.replay.step_outcomes import POLL_S, StepOutcomes
 from esb.features.replay.trials import RepeatFilter, count_marks, parse_through, read_reached, targets_of
 from esb.features.replay.turns import Turns
-from esb.groups import batched, group_by
+from esb.groups import group_by
 
 log = logging.getLogger("esb.admin")
 

@@ -11,6 +11,7 @@ import sqlite3
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
+from itertools import batched
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypedDict, cast
 
@@ -61,7 +62,6 @@ from esb.features.replay.trials import (
     trial_json,
     warn_of_kept_ids,
 )
-from esb.groups import batched
 from esb.message.part_names import Names
 from esb.redaction import printable
 

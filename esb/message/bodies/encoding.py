@@ -33,6 +33,7 @@ _BYTE_ORDER_MARKS: Final = {
     codecs.BOM_UTF16_LE: "utf-16-le",
     codecs.BOM_UTF16_BE: "utf-16-be",
 }
+_ANY_MARK: Final = tuple(_BYTE_ORDER_MARKS)
 _WIDE: Final = ("utf-16", "utf-32")
 _WIDE_SAMPLE_BYTES: Final = 1024
 """Any document has an ASCII character, and with it a NUL byte, within this many bytes."""
@@ -57,7 +58,9 @@ def refuse_other_format(start: bytes) -> None:
 
 def marked_encoding(start: bytes) -> str:
     """The encoding of the byte order mark with which a file begins; "" without one."""
-    name = next((name for mark, name in _BYTE_ORDER_MARKS.items() if start.startswith(mark)), "")
+    if not start.startswith(_ANY_MARK):
+        return ""
+    name = next(name for mark, name in _BYTE_ORDER_MARKS.items() if start.startswith(mark))
     return name.removesuffix("-le").removesuffix("-be")
 
 

@@ -40,7 +40,6 @@ class XmlDocument(Struct, kw_only=True, eq=False):
     """The step that has read or written it."""
     alike: list[XmlDocument] = []
     """Further documents of that step with the same rules. They are checked as one, since each row may have its own."""
-    # No `cached_property`: in Python 3.11 a large document in a thread would hold its lock against the event loop.
     _markup: Markup | None = None
     _index: _NameIndex | None = None
     _declarations: int | None = None

@@ -462,8 +462,7 @@ async def _with_crlf(chunks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
 
 
 async def _abort(writer: asyncio.StreamWriter) -> None:
-    with suppress(AttributeError):  # a TLS transport of Python 3.11 that is closed twice has no protocol any more
-        writer.transport.abort()
+    writer.transport.abort()
     await asyncio.sleep(0)  # the socket is closed in the next turn of the event loop
 
 

@@ -16,7 +16,7 @@ _DAY_CHARS: Final = len("2026-03-01")
 _ROUNDS: Final = "the column keeps {} digits of a second's fraction, and would round it"
 _FRACTION: Final = re.compile(r"\d\d[.,](\d+)")
 _MISREAD_TIME: Final = re.compile(r"T?(?:24|\d\d(?::?\d\d)?[.,])")
-"""Python takes the fraction of an hour or a minute for one of a second, and from 3.14 on 24:00 for 00:00."""
+"""Python takes the fraction of an hour or a minute for one of a second, and 24:00 for 00:00."""
 _SECONDS_FRACTION: Final = re.compile(r"\.(\d+)(?!\d)(?!\s*[a-rt-z])", re.IGNORECASE)
 _YEARS_FRACTION: Final = re.compile(r"(\.\d+)\s*y", re.IGNORECASE)
 _SORTABLE_DAY: Final = re.compile(r"\d{4}-\d\d-\d\d")

@@ -201,7 +201,7 @@ class Reader:
         if fault is not None and (isinstance(error, _Fault) or fault.code != "M210"):
             raise fault from None
         if isinstance(error, json.JSONDecodeError):
-            if error.msg.startswith("Illegal trailing comma"):  # Python 3.13 names the comma, 3.11 the bracket after it
+            if error.msg.startswith("Illegal trailing comma"):  # the causes are found at the bracket after it
                 error = json.JSONDecodeError(error.msg, text, len(text) - len(text[error.pos + 1 :].lstrip()))
             line, offset, place = locate(text, error.pos)
             message = error.msg[0].lower() + error.msg[1:]

@@ -63,6 +63,8 @@ def read_rows(db: sqlite3.Connection, message: int) -> int | None:
 def take_rows(db: sqlite3.Connection, messages: Sequence[int], limit: int) -> Sequence[int]:
     """Returns the first of these messages, until the parts among them have `limit` rows."""
     counts = dict(db.execute(_AMONG, (json.dumps(messages),)).fetchall())
+    if not counts:
+        return messages
     totals = list(accumulate(counts.get(message, 0) for message in messages))
     return messages[: bisect_left(totals, limit) + 1]
 

@@ -15,6 +15,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
+from itertools import batched
 from typing import Final
 from uuid import uuid4
 
@@ -32,7 +33,6 @@ from esb.features.cluster.inbox.frames import (
 from esb.features.cluster.nodes.write_retry import write_until_done
 from esb.features.cluster.store import deposits
 from esb.features.cluster.store.deposits import Deposit, Ticket
-from esb.groups import batched
 
 log = logging.getLogger("esb.cluster")
 
