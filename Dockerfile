@@ -1,5 +1,5 @@
 # esb with all extras: no root, no build tools, nothing written but /bus/var and the folders of the configuration.
-FROM python:3.11-slim AS build
+FROM python:3.15-slim AS build
 WORKDIR /src
 RUN python -m venv /opt/esb
 COPY .ci/requirements-extras.lock .ci/requirements-extras.lock
@@ -14,7 +14,7 @@ RUN /opt/esb/bin/pip install --no-cache-dir --disable-pip-version-check --no-dep
 RUN /opt/esb/bin/pip uninstall --yes setuptools pip
 RUN /opt/esb/bin/esb --version
 
-FROM python:3.11-slim
+FROM python:3.15-slim
 # The wheel of pyodbc needs the driver manager, and the OpenPGP steps need gpg. Every other library is in the wheels.
 RUN apt-get update && apt-get install --yes --no-install-recommends gpg gpg-agent tini unixodbc && rm -rf /var/lib/apt/lists/*
 RUN useradd --no-create-home --home-dir /bus --uid 10001 --user-group esb

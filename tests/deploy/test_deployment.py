@@ -83,7 +83,7 @@ def secs(text: str) -> float:
 
 def test_the_image_runs_as_an_unprivileged_user_and_has_no_build_tools() -> None:
     """Two stages: of the first only /opt/esb is kept, without pip and setuptools."""
-    assert [rest.split()[0] for word, rest in instructions() if word == "FROM"] == ["python:3.11-slim"] * 2
+    assert [rest.split()[0] for word, rest in instructions() if word == "FROM"] == ["python:3.15-slim"] * 2
     assert re.search(r"useradd .*--uid 10001\b", (ROOT / "Dockerfile").read_text())
     assert last("USER") == "10001:10001"
     copied = [rest for word, rest in instructions() if word == "COPY" and "--from=" in rest]
