@@ -35,10 +35,10 @@ DOCS = ROOT / "docs"
 SAMPLE = (ROOT / "esb" / "config" / "starter" / "sample.xml").read_text()
 INSTALL = "docs/getting-started/install.md"
 NOT_RUN = {
-    ("README.md", "python3 -m venv .venv && .venv/bin/pip install ."): "needs a package index; .ci/smoke does this",
+    ("README.md", "python3.15 -m venv .venv && .venv/bin/pip install ."): "needs a package index; .ci/smoke does this",
     ("README.md", "make demo"): "tests/examples/test_demo.py runs it",
     ("README.md", "make test"): "runs tests itself",
-    (INSTALL, "python3 -m venv .venv"): "prepares the next line",
+    (INSTALL, "python3.15 -m venv .venv"): "prepares the next line",
     (INSTALL, ".venv/bin/pip install ."): "needs a package index; .ci/smoke installs the wheel in this way",
     (INSTALL, "export PATH=$PWD/.venv/bin:$PATH"): "belongs to the line before",
 }
