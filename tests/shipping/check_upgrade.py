@@ -1,6 +1,7 @@
 """The manual leads from the last release to today's version and back, with waiting orders and an edited table.
 
-The unit and the Compose file stay those of the last release, as they do for users who have changed theirs."""
+The unit and the Compose file stay those of the last release, as they do for users who have changed theirs.
+The version of Python changes."""
 
 from __future__ import annotations
 
@@ -16,6 +17,7 @@ from shipping.tables import edit_table
 pytestmark = pytest.mark.usefixtures("empty_machine")
 
 SAME_RESULTS = "routing and content stay the same for 1 message"
+PYTHON_VERSION = "python --version"
 
 
 def test_a_service_is_upgraded_and_taken_back(tmp_path: Path) -> None:
@@ -23,6 +25,7 @@ def test_a_service_is_upgraded_and_taken_back(tmp_path: Path) -> None:
     make_wheelhouse(LAST_RELEASE, tmp_path)
     service.shell.run(read_commands("install-offline", "python3 -m venv /opt/esb\n", LAST_RELEASE))
     old_version = service.shell.run("/opt/esb/bin/esb --version")
+    old_python = service.shell.run(f"/opt/esb/bin/{PYTHON_VERSION}")
     service.create_project()
     service.set_up(LAST_RELEASE)
     edit_table(service.esb, "customers.csv --row 1 to=archive")
@@ -31,7 +34,8 @@ def test_a_service_is_upgraded_and_taken_back(tmp_path: Path) -> None:
 
     make_wheelhouse(TODAY, tmp_path)
     assert SAME_RESULTS in service.shell.run(read_commands("deployment", "/opt/esb-trial/bin/esb plan"))
-    service.shell.run(read_commands("deployment", "cp -a /opt/esb /opt/esb-previous"))
+    service.shell.run(read_commands("deployment", "mv /opt/esb /opt/esb-previous"))
+    assert service.shell.run(f"/opt/esb/bin/{PYTHON_VERSION}") != old_python
     assert service.shell.run("/opt/esb/bin/esb --version") != old_version
     service.wait_for_bus()
     service.esb("resume target archive")
@@ -60,6 +64,7 @@ def test_containers_are_upgraded_and_taken_back() -> None:
     compose = Compose(LAST_RELEASE)
     compose.set_up()
     old_version = compose.esb("--version")
+    old_python = compose.shell.run(f"docker compose exec esb {PYTHON_VERSION}")
     edit_table(compose.esb, "orders.csv --row 2 to=ledger")
     compose.shell.run("docker compose kill ledger")
     compose.order("waiting")
@@ -70,6 +75,7 @@ def test_containers_are_upgraded_and_taken_back() -> None:
     compose.shell.run(read_commands("deployment", "cp esb:/bus/var/monday"))
     compose.shell.run(read_commands("deployment", "exec esb esb doctor"))
     assert compose.esb("--version") != old_version
+    assert compose.shell.run(f"docker compose exec esb {PYTHON_VERSION}") != old_python
     compose.order("new-version")
     compose.wait_for_order("waiting", "ledger")
     compose.wait_for_order("new-version", "ledger")

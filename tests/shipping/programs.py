@@ -5,14 +5,16 @@ from __future__ import annotations
 from functools import cache
 from pathlib import Path
 
-from shipping.shell import Shell
+from shipping.shell import TODAY, Shell
 
 BUILT = Path("/shipping/built")
 
 
 @cache
 def import_stand_ins(source: Path) -> None:
-    """Gives the stand-in the name of each image of Python and RabbitMQ that a source folder uses."""
+    """Gives a stand-in the name of each image of Python and RabbitMQ that a source folder uses.
+
+    Today's image of Python has the Python in /opt/python. That of the last release has Debian's."""
     shell = Shell(source)
     if not shell.succeeds("docker image inspect --format ok stand-in"):
         path = "/usr/lib/rabbitmq/bin:/usr/local/bin:/usr/sbin:/usr/bin"
@@ -23,6 +25,11 @@ def import_stand_ins(source: Path) -> None:
             docker tag with-wheels "$name"
         done
     """)
+    if source == TODAY:
+        shell.run("""
+            printf 'FROM with-wheels\\nCOPY . /opt/python\\nENV PATH=/opt/python/bin:$PATH' |
+                docker build --quiet --tag "$(grep -om1 'python:[^ ]*' Dockerfile)" --file - /opt/python
+        """)
 
 
 @cache
