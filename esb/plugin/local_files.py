@@ -79,7 +79,10 @@ class _Importer(importlib.abc.MetaPathFinder, importlib.abc.Loader):
         file = self.sources[name][0]
         package_folders = [str(file.parent)] if file.name == PACKAGE_FILE else None
         return importlib.util.spec_from_file_location(
-            name, file, loader=self, submodule_search_locations=package_folders
+            name,
+            file,
+            loader=self,  # type: ignore[arg-type]  # the stubs ask for `load_module`, which Python has dropped
+            submodule_search_locations=package_folders,
         )
 
     def exec_module(self, module: ModuleType) -> None:

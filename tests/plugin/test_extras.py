@@ -35,7 +35,7 @@ def test_every_shipped_component_needs_only_extras() -> None:
 @pytest.mark.parametrize(
     ("package", "hint"),
     [
-        ("avro", "pip install 'cramjam>=2.11' 'fastavro>=1.16'"),
+        ("avro", "pip install 'cramjam>=2.16' 'fastavro>=1.16'"),
         ("fax-modem[usb]>=2,<3", "pip install 'fax-modem[usb]>=2,<3'"),
         ("esb-fax==1.0", "pip install esb-fax==1.0"),
     ],
@@ -53,7 +53,7 @@ def test_an_environment_without_pip_is_named_to_another_installer(program, comma
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setattr(sys, "path", [str(tmp_path)])
     monkeypatch.setattr(sys, "executable", "/my bus/python")
-    assert install_hint("yaml") == f"{command} 'pyyaml>=6'"
+    assert install_hint("yaml") == f"{command} 'pyyaml>=6.0.5'"
 
 
 @pytest.mark.parametrize("package", ["fax", "", "esb", "esb[fax]", "ESB[fax]>=0.3", "esb >=0.3", "fax>=2 --pre"])

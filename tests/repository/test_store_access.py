@@ -37,4 +37,4 @@ async def test_two_private_members_of_aiosqlite_are_used_in_one_module() -> None
 def test_only_the_tested_minor_version_of_aiosqlite_is_allowed() -> None:
     major, minor = map(int, version("aiosqlite").split(".")[:2])
     required = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
-    assert f"aiosqlite>={major}.{minor},<{major}.{minor + 1}" in required
+    assert f"aiosqlite>={version('aiosqlite')},<{major}.{minor + 1}" in required

@@ -96,7 +96,7 @@ def test_only_signatures_need_the_extra(tmp_path, monkeypatch):
     monkeypatch.setitem(sys.modules, "xmlsec", None)
     monkeypatch.delitem(sys.modules, "esb_plugins.adapters.soap.signature", raising=False)
     assert errors(tmp_path) == ""
-    assert "pip install 'xmlsec>=1.3.16'" in errors(tmp_path, 'operation = "Notify", trust = ["erp.pem"]')
+    assert "pip install 'xmlsec>=1.3.18'" in errors(tmp_path, 'operation = "Notify", trust = ["erp.pem"]')
 
 
 BESIDE_A_PARSER = """
