@@ -7,9 +7,9 @@ runs a stylesheet.
 
 from __future__ import annotations
 
+import ctypes
 import os
 import resource
-import tempfile
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from multiprocessing.connection import Connection
@@ -25,10 +25,8 @@ MAX_REPORT_BYTES: Final = 4000
 
 
 def memory_file() -> IO[bytes]:
-    """Opens an anonymous temporary file, in memory where the system allows it."""
-    return (
-        os.fdopen(os.memfd_create("esb"), "w+b", 0) if hasattr(os, "memfd_create") else tempfile.TemporaryFile("w+b", 0)
-    )
+    """Opens a file that is only in memory. Portable builds of Python, such as conda-forge's, lack `os.memfd_create`."""
+    return os.fdopen(ctypes.CDLL(None).memfd_create(b"esb", 0), "w+b", 0)
 
 
 @contextmanager

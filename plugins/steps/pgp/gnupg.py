@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ctypes
 import os
 import shutil
 import subprocess
@@ -23,6 +24,7 @@ SHORT_TIMEOUT_S: Final = 60.0
 MAX_REPORT_BYTES: Final = 1_000_000
 """Bytes of status lines, and of error output, that are read."""
 
+_MFD_CLOEXEC: Final = 1
 _OPTIONS: Final = (
     "--no-options",
     "--batch",
@@ -153,7 +155,11 @@ class Home:
 
 
 def _memory_file() -> IO[bytes]:
-    return os.fdopen(os.memfd_create("esb-pgp"), "w+b")
+    """Opens a file that is only in memory. Portable builds of Python, such as conda-forge's, lack `os.memfd_create`."""
+    descriptor = ctypes.CDLL(None, use_errno=True).memfd_create(b"esb-pgp", _MFD_CLOEXEC)
+    if descriptor < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return os.fdopen(descriptor, "w+b")
 
 
 def _wait_for_end(process: subprocess.Popen[bytes], seconds: float) -> int:
