@@ -74,6 +74,7 @@ def call(url: str, body: bytes | None = None) -> tuple[int, Any]:
             text = answer.read()
             return answer.status, json.loads(text) if text[:1] in b"{[" else text.decode()
     except urllib.error.HTTPError as error:
+        error.close()
         return error.code, None
     except OSError:
         return 0, None

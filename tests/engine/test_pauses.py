@@ -50,7 +50,8 @@ class Shop(CommandBus):
             with urllib.request.urlopen(asked, timeout=60) as answer:
                 return answer.status, None
         except urllib.error.HTTPError as refused:
-            return refused.code, refused.headers["Retry-After"]
+            with refused:
+                return refused.code, refused.headers["Retry-After"]
 
     def state(self, kind: str, name: str) -> Any:
         return next(item for item in self.json("status")[f"{kind}s"] if item["name"] == name)["paused"]

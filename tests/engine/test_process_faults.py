@@ -244,7 +244,7 @@ async def test_a_crash_at_any_point_loses_nothing_and_makes_no_second_message(
 async def test_a_crash_at_an_fdatasync_loses_nothing_that_was_acknowledged(tmp_path: Path, when: int) -> None:
     keys = [f"order-{number}" for number in range(30)]
     port = make(tmp_path, OUT + ORDERS)
-    running_bus = BusProcess(tmp_path, injected(tmp_path, f"fdatasync:signal=SIGKILL:when={when}"))
+    running_bus = BusProcess(tmp_path, injected(tmp_path, f"fsync,fdatasync:signal=SIGKILL:when={when}"))
     async with running(running_bus, port):
         acknowledged = await send_until_known(port, keys, running_bus)
         assert await ended(running_bus) == -signal.SIGKILL, running_bus.tail()

@@ -91,7 +91,7 @@ async def test_a_bus_starts_on_a_full_disk_and_sends_what_waits_r9(tmp_path: Pat
 @pytest.mark.strace
 async def test_a_failed_fdatasync_is_never_an_acknowledgement(tmp_path: Path) -> None:
     port = make(tmp_path)
-    running_bus = BusProcess(tmp_path, injected(tmp_path, "fdatasync:error=EIO:when=22..24"))
+    running_bus = BusProcess(tmp_path, injected(tmp_path, "fsync,fdatasync:error=EIO:when=22..24"))
     answers = {}
 
     async def is_next_accepted() -> bool:

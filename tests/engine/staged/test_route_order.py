@@ -211,6 +211,10 @@ async def test_a_source_does_not_wait_for_a_message_behind_a_stuck_one() -> None
         assert (await accepted.planned()).state == "open"
 
 
+def count_accepted(db) -> int:
+    return db.execute("SELECT count(*) FROM message WHERE made = 'source'").fetchone()[0]
+
+
 async def test_the_order_holds_after_a_kill_at_each_commit_r14(tmp_path: Path) -> None:
     async with open_harness(HEAD + ROUTES["a next route with the same key"], folder=tmp_path) as bus:
         Systems(bus)
@@ -226,8 +230,10 @@ async def test_the_order_holds_after_a_kill_at_each_commit_r14(tmp_path: Path) -
                     target.answer(*[Reply(status=200, body=b"{}", media_type="application/json")] * 3)
                 await again.advance(60)
                 arrived = [json.loads(body)["n"] for body in (*before.values(), *again.targets["shop"].bodies)]
-                assert arrived == sorted(arrived) and set(arrived) == {1, 2, 3}
+                accepted = await again.bus.store.read(count_accepted)  # the three need not share their first commit
+                assert arrived == sorted(arrived) and set(arrived) == set(range(1, accepted + 1))
                 await check_ended(again)
+        assert accepted == 3
 
 
 async def test_a_store_of_the_format_before_gets_its_lines(tmp_path: Path) -> None:

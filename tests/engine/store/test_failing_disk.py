@@ -60,7 +60,7 @@ async def kept(folder: Path) -> tuple[set[str], bool]:
 @pytest.mark.parametrize("at", [6, 7, 20, 30])
 async def test_after_a_failed_fsync_no_lost_message_is_acknowledged(tmp_path: Path, at: int) -> None:
     await made(tmp_path)
-    outcomes = await asyncio.to_thread(run, tmp_path, f"fdatasync:error=EIO:when={at}")
+    outcomes = await asyncio.to_thread(run, tmp_path, f"fsync,fdatasync:error=EIO:when={at}")
     there, balanced = await kept(tmp_path)
     assert {item["uid"] for item in outcomes if item["said"] == "stored"} <= there
     assert balanced
@@ -71,7 +71,7 @@ async def test_after_a_failed_fsync_no_lost_message_is_acknowledged(tmp_path: Pa
 
 async def test_a_disk_whose_fsync_fails_again_and_again_is_never_believed(tmp_path: Path) -> None:
     await made(tmp_path)
-    outcomes = await asyncio.to_thread(run, tmp_path, "fdatasync:error=EIO:when=8+", 30)
+    outcomes = await asyncio.to_thread(run, tmp_path, "fsync,fdatasync:error=EIO:when=8+", 30)
     there, balanced = await kept(tmp_path)
     assert sum("opened again" in line for line in outcomes[-1]["log"]) > 2
     assert {item["uid"] for item in outcomes if item["said"] == "stored"} <= there

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import shutil
 import sqlite3
 import subprocess
@@ -70,14 +71,17 @@ async def test_a_store_that_cannot_be_made_leaves_nothing_in_the_way_of_the_next
     tmp_path: Path, number: int
 ) -> None:
     """Whichever write to the disk fails while it is made."""
-    fault = f"inject=fdatasync:error=EIO:when={number}"
+    fault = f"inject=fsync,fdatasync:error=EIO:when={number}"
     call = f"open_checks.create_database(Path({str(tmp_path)!r}), 'n')"
     make = f"from pathlib import Path; from esb.engine.store.sqlite import open_checks; {call}"
-    tracer = ["strace", "-f", "--seccomp-bpf", "-o", str(tmp_path / "strace.log"), "-e", "trace=fdatasync", "-e", fault]
+    tracer = [
+        *("strace", "-f", "--seccomp-bpf", "-o", str(tmp_path / "strace.log")),
+        *("-e", "trace=fsync,fdatasync", "-e", fault),
+    ]
     done = await asyncio.to_thread(
         subprocess.run, [*tracer, sys.executable, "-c", make], capture_output=True, check=False
     )
-    assert "disk I/O error" in done.stderr.decode() or done.returncode == 0, done.stderr.decode()
+    assert re.search(rb"disk I/O error|Input/output error", done.stderr) or done.returncode == 0, done.stderr.decode()
     async with opened(tmp_path) as store:
         assert (await store.query(check_accounting_now)).balanced
 
