@@ -59,7 +59,7 @@ class StandIns:
             db.executescript(TABLES)
 
     def sql(self, statement: str, *values: str) -> list[Any]:
-        with closing(sqlite3.connect(self.database, PATIENCE_S)) as db, db:
+        with closing(sqlite3.connect(self.database, timeout=PATIENCE_S)) as db, db:
             return db.execute(statement, values).fetchall()
 
     async def serve(self, request: web.BaseRequest) -> web.Response:
