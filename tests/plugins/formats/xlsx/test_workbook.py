@@ -138,20 +138,26 @@ def test_a_sheet_over_a_limit_is_refused(monkeypatch: pytest.MonkeyPatch) -> Non
     assert re.match("M215 .* grows over 50 times", refusal(zipped(long_row)))
 
 
-@pytest.mark.slow
-def test_the_memory_of_a_split_does_not_grow_with_the_rows_or_their_texts(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("esb_plugins.formats.xlsx.workbook.MAX_CACHED_BYTES", 10_000)
-    monkeypatch.setattr(table, "MAX_SPOOLED_BYTES", 10_000)
-    count = 6000
+def peak_bytes_of_split(count: int) -> int:
+    """Each row has a text of 500 characters."""
     rows = "".join(f'<row ht="12.8" customHeight="true"><c t="s"><v>{n}</v></c></row>' for n in range(count))
     shared = "".join(f"<si><t>{n:0500}</t></si>" for n in range(count))
     chunks, codec = cut(zipped(xml_files(rows, shared=shared), ZIP_STORED), 50_000), xlsx_codec()
     tracemalloc.start()
     try:
         assert sum(int(part.tree["v"]) == n for n, part in enumerate(codec.parts(chunks, "rows"))) == count
-        assert tracemalloc.get_traced_memory()[1] < 1_500_000
+        return tracemalloc.get_traced_memory()[1]
     finally:
         tracemalloc.stop()
+
+
+@pytest.mark.slow
+def test_the_memory_of_a_split_does_not_grow_with_the_rows_or_their_texts(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("esb_plugins.formats.xlsx.workbook.MAX_CACHED_BYTES", 10_000)
+    monkeypatch.setattr(table, "MAX_SPOOLED_BYTES", 10_000)
+    peak_bytes_of_split(10)  # the imports are not counted
+    few, many = peak_bytes_of_split(3000), peak_bytes_of_split(6000)
+    assert many - few < 3000 * 50
 
 
 @pytest.mark.parametrize(
