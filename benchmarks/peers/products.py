@@ -121,7 +121,8 @@ def esb_counting(python: str = sys.executable) -> Product:
     def command(job: str, place: Place) -> list[str]:
         started = esb(python).command(job, place)
         table = place.folder / "routes.toml"
-        table.write_text(table.read_text().replace(KEEP_PLACES[job], f'{KEEP_PLACES[job]}, keep = "undelivered"'))
+        text = table.read_text().replace(', keep = "all"', "")
+        table.write_text(text.replace(KEEP_PLACES[job], f'{KEEP_PLACES[job]}, keep = "undelivered"'))
         return started
 
     return Product("esb keeping undelivered", "its outbox", "", command, list(KEEP_PLACES), is_ours=True)
@@ -174,16 +175,17 @@ def esb_to_sql(name: str, changes: Mapping[str, str]) -> Product:
 def ways_to_sql() -> list[Product]:
     """This bus with other usual settings for a large file."""
     id_column = 'id_column = "delivery_id"'
+    no_ids = {id_column: "safe_to_repeat = true"}
     upsert = {id_column: 'upsert = "id"'}
     keys = {"[route.sales]": '[route.sales]\nkeys = { sale = "{body.id}" }'}
     mapped = {"[route.sales]": f"{SALE_MAP}\n[route.sales]", "{ write": '{ map = "sale" }, { write'}
     return [
-        esb_to_sql("esb with a map", mapped | {id_column: ""}),
+        esb_to_sql("esb with a map", mapped | no_ids),
         replace(esb_to_sql("esb replacing with a map", mapped | {id_column: 'replace = "all"'}), replaces=True),
-        esb_to_sql("esb without IDs", {id_column: ""}),
+        esb_to_sql("esb without IDs", no_ids),
         replace(esb_to_sql("esb with upsert", upsert), table_elements=["PRIMARY KEY (id)"]),
         replace(
-            esb_to_sql("esb with bad rows", {id_column: ""}),
+            esb_to_sql("esb with bad rows", no_ids),
             table_elements=["CHECK (id % 1000 <> 321)"],
             is_refused=lambda number: number % 1000 == 321,
         ),

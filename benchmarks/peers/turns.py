@@ -1,8 +1,9 @@
-"""Compares esb with another checkout or with Bento in many short turns, for a machine whose speed changes.
+"""Compares esb with the esb of another checkout in many short turns, for a machine whose speed changes.
 
-    python benchmarks/peers/turns.py JOB... [--against CHECKOUT] [--bento PROGRAM] [--turns 12]
+    python benchmarks/peers/turns.py CHECKOUT JOB... [--turns 12]
 
-All products of a job run at once, each with a server of its own, and get a quarter of the job's messages in turn."""
+Both run at once, each with a server of its own, and get a quarter of the job's messages in turn. Idle planners end, so
+compare the rates only if both have as many processes."""
 
 from __future__ import annotations
 
@@ -21,7 +22,7 @@ sys.path[:0] = [str(path) for path in (HERE.parent, HERE.parents[1] / "tests")]
 
 from jobs import JOBS, Job  # noqa: E402
 from process_usage import peak_memory  # noqa: E402
-from products import Product, bento, esb, esb_of_checkout  # noqa: E402
+from products import Product, esb, esb_of_checkout  # noqa: E402
 from sql_tables import running_postgres  # noqa: E402
 from support.servers.kafka import running_kafka  # noqa: E402
 from support.servers.rabbit import rabbit  # noqa: E402
@@ -89,16 +90,11 @@ async def compare(job: Job, products: Sequence[Product], servers: Sequence[Broke
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("checkout", type=lambda text: Path(text).absolute(), help="another checkout of esb")
     parser.add_argument("jobs", nargs="+", choices=esb().jobs, metavar="JOB")
-    parser.add_argument("--against", type=lambda text: Path(text).absolute(), help="another checkout of esb")
-    parser.add_argument("--bento", help="the program")
     parser.add_argument("--turns", type=int, default=12)
     given = parser.parse_args()
-    products = [esb()]
-    if given.against:
-        products.append(esb_of_checkout(given.against))
-    if given.bento:
-        products.append(bento(given.bento))
+    products = [esb(), esb_of_checkout(given.checkout)]
     print("| job | product | a second | esb's rate to it | CPU for a message | esb's CPU to it | memory |")
     print("| --- " * 7 + "|")
     jobs = [JOBS[name] for name in given.jobs]

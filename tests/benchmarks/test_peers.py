@@ -16,6 +16,7 @@ from typing import Any
 
 import pytest
 from support.bus_process import BusProcess, free_port
+from support.dry_runs import run_command
 from support.paths import ROOT
 from support.waiting import until
 
@@ -249,6 +250,22 @@ def test_our_own_side_of_a_job_is_a_valid_configuration_with_the_addresses_of_th
     load(tmp_path / "routes.toml", load_plugins())
 
 
+def assert_starts(folder: Path) -> None:
+    code, output = run_command("check", "-f", str(folder / "routes.toml"))
+    assert code == 0, output
+
+
+@pytest.mark.slow
+def test_each_job_that_keeps_only_undelivered_messages_starts(tmp_path: Path) -> None:
+    from products import Place, esb_counting
+
+    for job in esb_counting().jobs:
+        broker = "postgresql://esb@127.0.0.1:1234/postgres" if "lookup" in job else "amqp://127.0.0.1:1234/"
+        esb_counting().command(job, Place(tmp_path, broker, 2345, "http://127.0.0.1:3456/in"))
+        assert 'keep = "undelivered"' in (tmp_path / "routes.toml").read_text()
+        assert_starts(tmp_path)
+
+
 @pytest.mark.slow
 def test_each_way_to_the_database_has_its_options(tmp_path: Path) -> None:
     from products import Place, ways_to_sql
@@ -256,7 +273,7 @@ def test_each_way_to_the_database_has_its_options(tmp_path: Path) -> None:
     options = []
     for product in ways_to_sql():
         product.command("file_to_sql", Place(tmp_path, "postgresql://esb@127.0.0.1:1234/postgres", 2345, ""))
-        load(tmp_path / "routes.toml", load_plugins())
+        assert_starts(tmp_path)
         text = (tmp_path / "routes.toml").read_text()
         options.append([key for key in ("upsert", "id_column", "keys", "map", "replace") if f"{key} = " in text])
     assert options == [
