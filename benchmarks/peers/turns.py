@@ -8,6 +8,7 @@ compare the rates only if both have as many processes."""
 from __future__ import annotations
 
 import argparse
+import asyncio
 import statistics
 import sys
 import tempfile
@@ -29,6 +30,8 @@ from support.servers.rabbit import rabbit  # noqa: E402
 from trial import Broker, Mark, Trial, trial  # noqa: E402
 
 SHARE_OF_MESSAGES = 4
+PRUNING_S = 10.0
+"""The time after which the messages of a job are deleted. Each product pays for deleting exactly the measured ones."""
 Turn = tuple[Mark, Mark]
 
 
@@ -46,25 +49,24 @@ def seconds_of(turns: Sequence[Turn]) -> float:
     return sum(end.at - begin.at for begin, end in turns)
 
 
-def processor_us(turns: Sequence[Turn]) -> float:
-    """The processor time for a message. It includes the work between the turns, such as pruning."""
-    first, last = turns[0][0], turns[-1][1]
+def processor_us(run: Trial, turns: Sequence[Turn]) -> float:
+    """The processor time for a message, from the first turn until now. It includes the work between the turns."""
+    first = turns[0][0]
+    last = run.mark(turns[-1][1].count)
     return (last.cpu - first.cpu) / (last.count - first.count) * 1e6
 
 
-def describe(run: Trial, turns: Sequence[Turn], of_esb: Sequence[Turn]) -> str:
-    """The cells of a product's row. The ratios are those of esb to this product."""
-    assert run.running_bus.process is not None
+def describe_rate(turns: Sequence[Turn], of_esb: Sequence[Turn]) -> list[str]:
+    """The cells with a product's rate, and with the median and the quartiles of esb's rate to it."""
+    rate = (turns[-1][1].count - turns[0][0].count) / seconds_of(turns)
     ratios = [seconds_of([own]) / seconds_of([other]) for own, other in zip(turns, of_esb, strict=True)]
     low, median, high = statistics.quantiles(ratios)
-    cells = [
-        f"{(turns[-1][1].count - turns[0][0].count) / seconds_of(turns):,.0f}",
-        f"{median:.2f} ({low:.2f} to {high:.2f})",
-        f"{processor_us(turns):,.0f} µs",
-        f"{processor_us(of_esb) / processor_us(turns):.2f}",
-        " + ".join(f"{size:.0f}" for size in peak_memory(run.running_bus.process.pid)) + " MB",
-    ]
-    return " | ".join(cells)
+    return [f"{rate:,.0f}", f"{median:.2f} ({low:.2f} to {high:.2f})"]
+
+
+def describe_memory(run: Trial) -> str:
+    assert run.running_bus.process is not None
+    return " + ".join(f"{size:.0f}" for size in peak_memory(run.running_bus.process.pid)) + " MB"
 
 
 async def compare(job: Job, products: Sequence[Product], servers: Sequence[Broker], count: int) -> None:
@@ -78,11 +80,16 @@ async def compare(job: Job, products: Sequence[Product], servers: Sequence[Broke
             for earlier in runs[:-1]:  # idle planners would end
                 await earlier.feed(job.count // SHARE_OF_MESSAGES)
         turns: list[list[Turn]] = [[] for _ in runs]
+        await asyncio.sleep(PRUNING_S)
         for _ in range(count):
             for run, own in zip(runs, turns, strict=True):
                 own.append(await run.time_messages(job.count // SHARE_OF_MESSAGES))
-        for product, run, own in zip(products, runs, turns, strict=True):
-            print(f"| `{job.name}` | {product.name} | {describe(run, own, turns[0])} |", flush=True)
+        await asyncio.sleep(PRUNING_S)
+        costs = [processor_us(run, own) for run, own in zip(runs, turns, strict=True)]
+        for product, run, own, cost in zip(products, runs, turns, costs, strict=True):
+            cells = [f"`{job.name}`", product.name, *describe_rate(own, turns[0])]
+            cells += [f"{cost:,.0f} µs", f"{costs[0] / cost:.2f}", describe_memory(run)]
+            print(f"| {' | '.join(cells)} |", flush=True)
             verdict = await run.verdict()
             if not verdict.equal:
                 raise SystemExit(f"{job.name}: what {product.name} made is not what the others make: {verdict}")
