@@ -25,6 +25,7 @@ from esb.testing.harness import Harness, open_config_harness
 CONFIG = """esb = 2
 defaults.owner = "tests@example.org"
 target.out.memory = "out"
+{target_keys}
 target.api.memory = "api"
 [route.r]
 from = {{ memory = "r" }}
@@ -71,7 +72,8 @@ class Upgrade:
 
     def __init__(self, folder: Path, steps: str, keys: str = "") -> None:
         self.file = folder / "routes.toml"
-        self.file.write_text(CONFIG.format(steps=steps, keys=keys))
+        in_order = 'target.out.order_by = "all"' if "resequence" in steps else ""  # as `esb check` demands
+        self.file.write_text(CONFIG.format(steps=steps, keys=keys, target_keys=in_order))
         self.registry = load_plugins()
         self.clock = VirtualClock()
 
