@@ -199,5 +199,5 @@ def _query_pairs(fields: Mapping[str, Any]) -> list[tuple[str, str]]:
     return [
         (name, "1" if item is True else str(item))
         for name, value in fields.items()
-        for item in (value if isinstance(value, list) else [value])
+        for item in (value if isinstance(value, list | tuple) else [value])
     ]
