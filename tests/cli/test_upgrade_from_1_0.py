@@ -32,6 +32,7 @@ name = "shop"
 owner = "tests@example.org"
 [target.out]
 file = "out"
+order_by = "none"
 [route.orders]
 from = { memory = "orders" }
 do = [{ read = "json" }, { set = { "body.each" = 'body.total / body.qty' } }, { write = "json" }]

@@ -7,6 +7,7 @@ from datetime import date
 from pathlib import Path
 
 import pytest
+from support.dry_runs import run_command
 from support.small_configs import HEAD, found, lint_messages, loaded
 
 from esb.config.loader import load
@@ -218,3 +219,20 @@ def test_a_relay_keeps_the_key_of_its_broker_past_a_step_that_waits(tmp_path: Pa
     text = target + route(ENRICH, source='kafka = "127.0.0.1:9", topic = "t", group = "g"', to='"out"')
     assert about_order(text) == []
     assert "source.?key" in str(kept_order(text, tmp_path))
+
+
+RESEQUENCE = '{ resequence = "{body.n}" }'
+
+
+def test_a_target_behind_a_resequencer_must_say_whether_it_keeps_the_order(tmp_path: Path) -> None:
+    file = write_config(tmp_path, HEAD + TARGETS + route(RESEQUENCE, to='"any", "shop"'), {})
+    code, output = run_command("check", "-f", str(file))
+    assert (code, output.count("W784")) == (2, 1)
+    assert 'the order that resequence makes ends at target "any"' in output
+    assert 'order_by = "all"' in output
+
+
+@pytest.mark.parametrize("to", ['"shop"', '"put"', '"loose"'])
+def test_a_resequencer_is_right_with_a_target_that_keeps_or_waives_the_order(to: str) -> None:
+    loose = '[target.loose]\nmemory = "loose"\norder_by = "none"\n'
+    assert about_order(loose + route(RESEQUENCE, to=to)) == []
