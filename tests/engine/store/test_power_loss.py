@@ -10,6 +10,7 @@ import random
 import re
 import sqlite3
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -162,7 +163,7 @@ async def test_a_power_cut_at_any_moment_loses_nothing_that_was_acknowledged(
             assert (await store.query(check_accounting_now)).balanced
             for uid in known:
                 assert await store.read(message_state, uid) is not None, f"{uid} was acknowledged before the cut"
-        with sqlite3.connect(folder / DATABASE_NAME) as db:
+        with closing(sqlite3.connect(folder / DATABASE_NAME)) as db:
             assert db.execute("PRAGMA integrity_check").fetchone()[0] == "ok"
 
 
