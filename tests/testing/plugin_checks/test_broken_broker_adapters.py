@@ -3,7 +3,6 @@ manual's example for Redis Streams."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 
@@ -104,12 +103,16 @@ def write(folder: Path, name: str) -> Path:
 
 
 @pytest.fixture(scope="module")
-def checks(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Checks]:
-    """The checks of the selected tests. They mostly wait, so several run at once."""
+def checks(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Checks:
+    """The checks of the selected tests. They mostly wait, so several run at once.
+
+    All end before the first test, because pytest changes the environment between tests, while a check would copy it.
+    """
     names = [item.callspec.params["name"] for item in request.session.items if item.path == request.path]
-    pool = ThreadPoolExecutor(8)
-    yield {name: pool.submit(check_plugin, write(tmp_path_factory.mktemp("redis"), name)) for name in sorted(names)}
-    pool.shutdown(cancel_futures=True)
+    with ThreadPoolExecutor(8) as pool:
+        return {
+            name: pool.submit(check_plugin, write(tmp_path_factory.mktemp("redis"), name)) for name in sorted(names)
+        }
 
 
 @pytest.mark.parametrize("name", CASES)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 
 import pytest
@@ -22,12 +21,14 @@ WITHOUT_PEER = {"memory", "timer", "topic", "any_of", "counter", "reconcile", "r
 
 
 @pytest.fixture(scope="module")
-def checks(request: pytest.FixtureRequest) -> Iterator[dict[tuple[str, str], Future[list[Finding]]]]:
-    """The checks of the selected tests. They mostly wait, so several run at once."""
+def checks(request: pytest.FixtureRequest) -> dict[tuple[str, str], Future[list[Finding]]]:
+    """The checks of the selected tests. They mostly wait, so several run at once.
+
+    All end before the first test, because pytest changes the environment between tests, while a check would copy it.
+    """
     selected = [item.callspec.params for item in request.session.items if item.name.startswith(TEST)]
-    pool = ThreadPoolExecutor(4)
-    yield {(given["kind"], given["name"]): pool.submit(check_shipped, **given) for given in selected}
-    pool.shutdown(cancel_futures=True)
+    with ThreadPoolExecutor(4) as pool:
+        return {(given["kind"], given["name"]): pool.submit(check_shipped, **given) for given in selected}
 
 
 @pytest.mark.parametrize(("kind", "name"), SHIPPED)
