@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import threading
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 
 import pytest
 from support.small_configs import BEGIN
 from support.waiting import TIMEOUT_S, block_thread, until
 
-from esb.testing.harness import open_harness
+from esb.testing.harness import Double, open_harness
 
 CONFIG = BEGIN + '[route.orders]\nfrom = { http = "POST /orders" }\nto = ["erp"]\n'
 
@@ -57,6 +59,19 @@ async def test_a_read_that_begins_while_the_bus_settles_is_waited_for() -> None:
             read = asyncio.ensure_future(read_after(turns))
             await harness.settled()
             assert read.done(), turns
+
+
+async def test_a_target_that_is_being_opened_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
+    @asynccontextmanager
+    async def open_slowly(double: Double, options: object, context: object) -> AsyncIterator[Double]:
+        await asyncio.to_thread(block_thread, 0.2)
+        yield double
+
+    monkeypatch.setattr(Double, "open", open_slowly)
+    async with open_harness(CONFIG) as harness:
+        await harness.send("orders", "1")
+        await harness.settled()
+        assert harness.targets["erp"].bodies == [b"1"]
 
 
 @pytest.mark.slow

@@ -56,6 +56,7 @@ class TargetConnection:
         """The same adapter, if it can apply the timeout itself."""
         self.was_opened = asyncio.Event()
         """Set after the first try to open the adapter, and for a target that is never opened."""
+        self.is_opening = False
         self._timeout = spec.timeout
         self._open_target = open_target
         self._watchdog = watchdog
@@ -92,6 +93,7 @@ class TargetConnection:
         opening = self._open_target()
         if not self._is_trusted:
             opening = self._stragglers.hold(self._name, opening)
+        self.is_opening = True
         try:
             async with asyncio.timeout(float(self._timeout)):
                 if self._requests is not None:
@@ -100,6 +102,7 @@ class TargetConnection:
         except TimeoutError as error:
             raise Unavailable(f"not open within {self._timeout}") from error
         finally:
+            self.is_opening = False
             self.was_opened.set()
         self.members = AdapterMembers.of(self.target)
         self._is_foreign = self.members.foreign or not self._is_trusted
