@@ -287,7 +287,7 @@ async def _run_bus(
         async with bus.change_lock:  # the configuration may have changed already
             await asyncio.to_thread(save_last_good, bus.config)
         await _wait_for_sources(bus, stopping, OPEN_WAIT_S)
-        process_memory.tune_gc()
+        process_memory.tune_gc(process_memory.YOUNGEST)  # the older objects are the open sources and targets
         process_memory.release_large_blocks_at_once()
         label = f"{config.file} for {config.environment}" if config.environment else config.file
         log.info(

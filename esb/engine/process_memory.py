@@ -26,6 +26,9 @@ _M_TRIM_THRESHOLD: Final = -1
 _M_MMAP_THRESHOLD: Final = -3
 _M_ARENA_MAX: Final = -8
 
+YOUNGEST: Final = 0
+OLDEST: Final = 2
+"""The generations of Python's garbage collector."""
 GC_THRESHOLDS = (20_000, 20, 20)
 """Allocations between two collections, and their ratio for older generations. With Python's default of 700, collecting
 costs a tenth of the time of each message."""
@@ -87,9 +90,9 @@ def resident_bytes() -> int:
         return 0
 
 
-def tune_gc() -> None:
-    """Collects the objects that are not frozen yet, freezes the remaining ones, and collects less often."""
-    gc.collect()
+def tune_gc(generation: int = OLDEST) -> None:
+    """Collects the objects up to a generation that are not frozen yet, freezes all others, and collects less often."""
+    gc.collect(generation)
     gc.freeze()
     gc.set_threshold(*GC_THRESHOLDS)
 

@@ -15,7 +15,6 @@ from esb.admin.monitoring.system_view import process_name
 from esb.admin.request_parsing import parse_limit
 from esb.admin.request_types import LogRequest
 from esb.admin.serializers import format_time
-from esb.config.pseudonyms import build_mask
 from esb.engine.routing.purpose import is_live_record
 from esb.redaction import one_line
 
@@ -77,7 +76,7 @@ async def list_log_lines(control: ControlBus, request: LogRequest) -> LogLines:
     source = process_name(control)
     handlers = [item for item in logging.getLogger().handlers if isinstance(item, RecentLog)]
     lines = [line for item in handlers[-1:] for line in item.read(level)][: parse_limit(request, 100)]
-    mask = build_mask(bus.config, secrets=bus.services.secrets)
+    mask = bus.services.full_mask
     texts = await asyncio.to_thread(lambda: [one_line(mask.text(line.text), MAX_SHOWN_CHARS) for line in lines])
     return {
         "log": [

@@ -129,7 +129,7 @@ class KeyMerge(msgspec.Struct, frozen=True):
         """
         location = self.source_map.require_location(origin)
         use = self.source_map.require_location(self.reference)
-        self.source_map.add(place, *location, Expansion(location, use, given=False, exact=True))
+        self.source_map.add_inherited(place, Expansion(location, use, given=False, exact=True))
         if isinstance(value, Mapping):
             for key, item in value.items():
                 self.record_origin(item, (*place, key), (*origin, key))

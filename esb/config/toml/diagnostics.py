@@ -135,6 +135,11 @@ class SourceMap:
         if expansion is not None:
             self._expansions[place] = expansion
 
+    def add_inherited(self, place: Place, expansion: Expansion) -> None:
+        """Records that `place` and everything below it is written in the template of an expansion."""
+        self._locations[place] = expansion.template
+        self._expansions[place] = expansion
+
     def override(self, place: Place, location: ValueLocation) -> None:
         """Records that another file replaces the value at a place. `overridden` returns the former location."""
         former = self.location(place)
@@ -163,6 +168,8 @@ class SourceMap:
         if known is None:
             return None if self.main is None else ValueLocation(self.main, place)
         found = self._locations[known]
+        if len(known) == len(place):
+            return found
         return ValueLocation(found.file, (*found.path, *place[len(known) :]))
 
     def require_location(self, place: Place) -> ValueLocation:

@@ -15,6 +15,7 @@ import math
 import time
 from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager, nullcontext
+from functools import cached_property
 from typing import Final
 
 from esb.config.route_graph import RouteGraph
@@ -81,14 +82,20 @@ class Placement:
         self._unmeasured_parts = 0
         self._slow_from_bytes = math.inf
         self._quick_in_a_row = 0
-        self._small_threads = StaggeredThreads(MAX_THREADS)
-        self._large_threads = StaggeredThreads(THREADS_OF_OWNER // 2)  # half of them stay for other routes
         self._costs_s = [0.0] * 64
         """The usual time of a plan, for each power of two of the body's size."""
         self._returned = 0
         self._resting_plans = 0
 
     # The event loop or a thread
+
+    @cached_property
+    def _small_threads(self) -> StaggeredThreads:
+        return StaggeredThreads(MAX_THREADS)
+
+    @cached_property
+    def _large_threads(self) -> StaggeredThreads:
+        return StaggeredThreads(THREADS_OF_OWNER // 2)  # half of them stay for other routes
 
     def needs_thread(self, size: int) -> bool:
         """Whether a body of this size is planned in a thread, whatever code its route has."""

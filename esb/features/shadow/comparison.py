@@ -12,7 +12,6 @@ from typing import Final
 import msgspec
 
 from esb.config.model import Config
-from esb.config.pseudonyms import build_mask
 from esb.engine.bus import Bus
 from esb.engine.store.records import DeliveryAnswer, ShadowAnswer, StoredDelivery
 from esb.features.shadow import queries
@@ -60,7 +59,7 @@ async def compare_stored(bus: Bus) -> None:
     while found := await bus.store.query(queries.read_pairs, MAX_PAIRS):
         differences = []
         read = answer_reader(bus.services.codec)
-        mask = build_mask(bus.config, secrets=bus.services.secrets)
+        mask = bus.services.full_mask
         for pair in found:
             old, new = (msgspec.msgpack.decode(side, type=DeliveryAnswer) for side in (pair.old, pair.new))
             differences.append((pair, *compare_answers(old, new, read, mask)))

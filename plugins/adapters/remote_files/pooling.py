@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import aclosing, asynccontextmanager
+from functools import cache
 from posixpath import join
 from typing import Final
 
@@ -112,16 +113,21 @@ def _server_of(options: SourceOptions | TargetOptions, context: Context) -> Pool
     """
     address = address_of(options)
     login = replace(address, folder=address.folded(address.share) if address.scheme == "smb" else "")
-    role = SourceOptions if isinstance(options, SourceOptions) else TargetOptions
-    of_protocol = set(options.__struct_fields__).difference(role.__struct_fields__)
-    names = of_protocol.union(ServerOptions.__struct_fields__) - {"url", "user", "mode"}
-    settings = frozenset((name, getattr(options, name)) for name in names)
+    settings = tuple(getattr(options, name) for name in _list_login_options(type(options)))
     return PoolServer(
         key=(login, settings, context.folder),
         title=str(login).rstrip("/"),
         limit=MAX_SESSIONS,
         address=(address.host, address.port),
     )
+
+
+@cache
+def _list_login_options(kind: type[ServerOptions]) -> list[str]:
+    """The options beside the address that decide a login. A source and a target of one protocol have the same."""
+    role = SourceOptions if issubclass(kind, SourceOptions) else TargetOptions
+    of_protocol = set(kind.__struct_fields__).difference(role.__struct_fields__)
+    return sorted(of_protocol.union(ServerOptions.__struct_fields__) - {"url", "user", "mode"})
 
 
 @asynccontextmanager

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
@@ -43,6 +44,7 @@ class RowParts:
         self._gaps = {name: list_gaps(spec.parts) for name, spec in templates.row_specs.items()}
         self._named_secrets = {name: list_secret_names(spec.parts) for name, spec in templates.row_specs.items()}
         self._sections = {kind: _copy_section(merged, kind) for kind in (*PART_KINDS, "secrets")}
+        self._locate_in_template = cache(diagnostics.source_map.require_location)  # all rows share the result
         self.rows: dict[str, RowSpec] = {}
 
     def expand(self, folder: Path) -> Mapping[str, Any]:
@@ -119,8 +121,8 @@ class RowParts:
         origin: Place = ("template", row.template, kind)
         cell = source_map.require_location(row.place)
         for inner in ((), *((key,) for key in values)):
-            written = source_map.require_location((*origin, *inner))
-            source_map.add((kind, row.name, *inner), *written, Expansion(written, cell, given=False, exact=False))
+            written = self._locate_in_template((*origin, *inner))
+            source_map.add_inherited((kind, row.name, *inner), Expansion(written, cell, given=False, exact=False))
         source_map.set_folder((kind, row.name), source_map.folder(origin))
 
 
