@@ -60,13 +60,19 @@ class OrderGap(Struct, frozen=True):
     place: Place
     is_shared: bool = False
     """Another target overwrites the same address."""
+    is_sorted: bool = False
+    """A step of the route has made the order."""
 
 
 def find_gaps(config: Config) -> list[OrderGap]:
-    """Finds all ways from a source to a target on which an order ends."""
+    """Finds all ways to a target on which an order ends."""
     starts = [route for route in config.routes.values() if route.sources]
     unordered = (route for route in starts if not (has_order(route) or route.is_unordered))
-    return [*(gap for route in unordered for gap in _gaps_of(config, route)), *_gaps_of_shared_places(config, starts)]
+    gaps = [gap for route in unordered for gap in _gaps_of(config, route)]
+    gaps += _gaps_of_shared_places(config, starts)
+    for route in config.routes.values():
+        gaps += _gaps_behind_sorting(config, route)
+    return gaps
 
 
 def _gaps_of(config: Config, route: RouteSpec) -> Iterator[OrderGap]:
@@ -94,6 +100,29 @@ def _gaps_of(config: Config, route: RouteSpec) -> Iterator[OrderGap]:
             else:
                 continue
             yield OrderGap(route.name, target, way, key, f'route "{route.name}": {fault}', route.place)
+
+
+def _gaps_behind_sorting(config: Config, route: RouteSpec) -> Iterator[OrderGap]:
+    """Yields the ways on which nothing keeps or waives the order that a step of this route has made.
+
+    A route with such a step and its own `order_by` gets E784 instead.
+    """
+    steps = tuple(dropwhile(lambda step: not sorts_messages(step), route.do))
+    if not steps or has_order(route):
+        return
+    sorter = steps[0]
+    rest = replace(route, do=steps[1:], is_unordered=False)
+    ways = group_pairs(_ways(config, rest, OrderedPath(), set()))
+    for target in config.find_targets(ways):
+        if target.keeps_order or target.is_unordered or "ordered" in target.traits:
+            continue
+        fault = (
+            f'route "{route.name}": the order that {sorter.component.name} makes ends at target "{target.name}",'
+            " whose deliveries can overtake each other"
+        )
+        for way in ways[target.name]:
+            if not (way.guard or way.is_aside):
+                yield OrderGap(route.name, target, way, None, fault, target.place, is_sorted=True)
 
 
 def _is_beside_order(target: TargetSpec, targets: Sequence[TargetSpec]) -> bool:
@@ -165,6 +194,11 @@ def written_keys(config: Config, place: Place) -> Mapping[str, Any]:
 
 def holds_messages(step: StepSpec) -> bool:
     return step.component.stateful and not joins_parts(step)
+
+
+def sorts_messages(step: StepSpec) -> bool:
+    """Whether a step holds messages back and passes them on unchanged, as `resequence` does."""
+    return holds_messages(step) and step.effect.body == "same"
 
 
 def source_key(source: SourceSpec) -> str | None:

@@ -236,3 +236,42 @@ def test_a_target_behind_a_resequencer_must_say_whether_it_keeps_the_order(tmp_p
 def test_a_resequencer_is_right_with_a_target_that_keeps_or_waives_the_order(to: str) -> None:
     loose = '[target.loose]\nmemory = "loose"\norder_by = "none"\n'
     assert about_order(loose + route(RESEQUENCE, to=to)) == []
+
+
+TO_NEXT = route(RESEQUENCE, to='"route:next"')
+BEHIND_FURTHER_ROUTES = {
+    "one route": TO_NEXT + route(name="next", to='"any"'),
+    "two routes": TO_NEXT + route(name="next", to='"route:last"') + route(name="last", to='"any"'),
+    "a called route sorts": (
+        route(to='"route:next"')
+        + route(RESEQUENCE, name="next", to='"route:last"')
+        + route(name="last", to='"any", "shop"')
+    ),
+    "two routes sort": TO_NEXT + route(RESEQUENCE, name="next", to='"any"'),
+    "beside an ordered route": route(RESEQUENCE, to='"route:next", "any"') + route(name="next", keys=KEY, to='"any"'),
+}
+
+
+@pytest.mark.parametrize("text", BEHIND_FURTHER_ROUTES.values(), ids=BEHIND_FURTHER_ROUTES)
+def test_the_order_of_a_resequencer_is_followed_through_further_routes(text: str) -> None:
+    [line] = about_order(text)
+    assert 'the order that resequence makes ends at target "any"' in line
+    assert about_order(text.replace('"any"', '"shop"').replace('"shop", "shop"', '"shop"')) == []
+
+
+def test_one_check_names_each_unordered_target_behind_a_resequencer() -> None:
+    assert len(about_order(TO_NEXT + route(name="next", to='"any", "erp"'))) == 2
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        TO_NEXT + route(name="next", keys=KEY, to='"any"'),
+        TO_NEXT + route(name="next", keys='order_by = "none"', to='"any"'),
+        TO_NEXT + route('{ tap = "any" }', name="next"),
+        route(to='"any", "route:next"') + route(RESEQUENCE, name="next"),
+    ],
+    ids=["the route keeps the order", "the route waives it", "a copy", "a target before the step"],
+)
+def test_a_target_that_needs_no_order_of_its_own_behind_a_resequencer_is_right(text: str) -> None:
+    assert about_order(text) == []
