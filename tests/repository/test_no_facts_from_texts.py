@@ -46,7 +46,8 @@ EXCEPTIONS = {
     "the editor opens at the row and the cell that the error names": "find_bad_row _find_column _find_position _find_item",
     "a check of plugins, or their documentation": "_check_example _names_with_reason",
     "the text is a heading of the manual": "_find_names",
-    "no words are read": "_of_problems _parse_reply_text is_simple_delivered decoding_error _source_box",
+    "no words are read": """_of_problems _parse_reply_text is_simple_delivered decoding_error _source_box
+        _is_in_main_table""",
 }
 
 

@@ -12,6 +12,8 @@ from itertools import groupby
 from typing import Final
 from urllib.parse import unquote_to_bytes
 
+from esb_plugins.adapters.mail.japanese_signs import WINDOWS_SIGNS
+
 from esb import ContentType, DecodeError, one_line
 
 TAKE_WHOLE: Final = 'To receive such mails whole, write take = "mail"'
@@ -68,7 +70,7 @@ def decode_header_text(raw: bytes, label: str, header: str) -> str:
     """Decodes a piece of a header by its charset label. An unknown label allows only ASCII. Raises UnreadableHeader,
     whose message begins with `header`."""
     try:
-        return check_text(raw.decode(encoding_of(label) or "ascii"), header)
+        return check_text(raw.decode(encoding_of(label) or "ascii", WINDOWS_SIGNS), header)
     except UnicodeError:
         raise UnreadableHeader(header, label) from None
 

@@ -13,6 +13,7 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 
 from esb_plugins.adapters.mail.headers import TAKE_WHOLE, check_text, decode_words, encoding_of, parameters
+from esb_plugins.adapters.mail.japanese_signs import WINDOWS_SIGNS
 from msgspec import Struct
 
 from esb import DecodeError, one_line
@@ -210,7 +211,7 @@ def text_of(part: MailPart) -> str:
     """The text of a part, with LF at the end of its lines."""
     raw = payload(part)
     try:
-        text = raw.decode(encoding_of(part.charset)).replace("\r\n", "\n")
+        text = raw.decode(encoding_of(part.charset), WINDOWS_SIGNS).replace("\r\n", "\n")
     except UnicodeError, LookupError:
         charset = one_line(part.charset or "utf-8")
         raise DecodeError(f"the text of the mail cannot be read as {charset}. {TAKE_WHOLE}", code="M213") from None

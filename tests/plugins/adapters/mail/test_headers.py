@@ -5,8 +5,8 @@ from __future__ import annotations
 import base64
 
 import pytest
-from esb_plugins.adapters.mail.headers import decode_words, mailboxes
-from esb_plugins.adapters.mail.mime import parse_part
+from esb_plugins.adapters.mail.headers import UnreadableHeader, decode_words, mailboxes
+from esb_plugins.adapters.mail.mime import parse_part, text_of
 
 
 def word(label: str, raw: bytes) -> str:
@@ -87,3 +87,34 @@ def test_all_recipients_are_found() -> None:
     mail = parse_part(b"To: Lee, Ann <a@x.org>; b@x.org,\r\nTo: Jo <c@x.org> Al <d@x.org>\r\n\r\n")
     assert mailboxes(mail.headers["to"]) == ["a@x.org", "b@x.org", "c@x.org", "d@x.org"]
     assert [mailboxes(text) for text in ("undisclosed-recipients:;", "", "root (Cron)")] == [[], [], ["root"]]
+
+
+WINDOWS_SIGNS = {
+    "EUC-JP": b"\xad\xa1\xc0\xc1\xfc\xe2\xf9\xf5\xad\xea.",
+    "x-euc-jp": b"\xad\xa1\xc0\xc1\xfc\xe2\xf9\xf5\xad\xea.",
+    "ISO-2022-JP": b"\x1b$B-!@A|byu-j\x1b(B.",
+}
+
+
+@pytest.mark.parametrize(("label", "raw"), WINDOWS_SIGNS.items())
+def test_japanese_mail_has_the_signs_and_names_that_windows_adds(label: str, raw: bytes) -> None:
+    assert decode_words(word(label, raw), "a header") == "①請髙﨑㈱."
+    part = parse_part(f"Content-Type: text/plain; charset={label}\r\n\r\n".encode() + raw)
+    assert text_of(part) == "①請髙﨑㈱."
+
+
+@pytest.mark.parametrize(
+    ("label", "raw"),
+    [
+        ("EUC-JP", b"\xad"),
+        ("EUC-JP", b"\xad!"),
+        ("EUC-JP", b"\xa9\xa1"),
+        ("EUC-JP", "請求書".encode()),
+        ("ISO-2022-JP", b"\xad\xa1"),
+        ("ISO-2022-JP", b"\x1b$(D-!\x1b(B"),
+        ("utf-8", b"\xad\xa1"),
+    ],
+)
+def test_other_bytes_outside_a_charset_are_still_refused(label: str, raw: bytes) -> None:
+    with pytest.raises(UnreadableHeader):
+        decode_words(word(label, raw), "a header")
