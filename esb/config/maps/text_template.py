@@ -11,8 +11,10 @@ from typing import Any, Final, Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.config.lint.values.doubled_braces import find_doubled_placeholders
 from esb.config.map_fields import item_variables
 from esb.config.maps.scopes import EachList, program_in
+from esb.config.sections.expressions import MESSAGE_VARIABLES
 from esb.errors import ExpressionError, MessageError, OptionError, Problem
 from esb.expressions import Environment, ExpressionProblems, ExpressionProgram
 from esb.expressions.body_reads import BODY, ReadCollector, Variables
@@ -94,6 +96,8 @@ class TextTemplate:
         self._nodes, end = self._compile(0, has_item=False)
         if end is not None:
             raise _fault(end, f"{{{end.kind}}} without {{each ...}} or {{if ...}}", "leave it out")
+        for found in find_doubled_placeholders(text, MESSAGE_VARIABLES | {"item", "outer"}):
+            self.warnings.append(Problem("W821", found.message, found.hint))
 
     def fill(self, message: Message) -> str:
         """The text for a message. Raises MessageError."""

@@ -226,6 +226,8 @@ def suggest_value(value: Any, type_names: list[str], key: object) -> str:
         return "write tls = {}" if value else "leave tls out"
     if "array" in type_names and isinstance(value, str):
         return f'write {key} = ["{value}"]'
+    if "object" in type_names and isinstance(key, str):
+        return f'write {key} = {{ NAME = "VALUE", ... }}'
     return ""
 
 
