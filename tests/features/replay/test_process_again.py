@@ -493,3 +493,22 @@ def test_with_workers_the_command_repairs_a_wrong_row_and_writes_the_list(tmp_pa
     assert len(list((tmp_path / "south").glob("*.json"))) == 2
     rows = list(csv.reader((tmp_path / "wrong.csv").read_text("utf-8-sig").splitlines()))
     assert [row[:2] for row in rows[1:]] == [['="007"', "north"], ["'=cmd|x", "north"]]
+
+
+@pytest.mark.parametrize("names", [("one", "two"), ("one", "one")])
+async def test_two_simultaneous_runs_report_one_delivery_and_ask_for_no_third(
+    tmp_path: Path, names: tuple[str, str]
+) -> None:
+    async with open_plant(tmp_path) as plant:
+        await plant.order(1)
+        await plant.apply(MENDED)
+        await asyncio.gather(*(plant.post("/process-again", name=name, route="orders") for name in names))
+        while any(run["phase"] == "running" for run in (await plant.get("/replays"))["replays"]):
+            await plant.harness.advance(0.5)
+        runs = (await plant.get("/replays"))["replays"]
+        assert await plant.taken() == ["WRONG", "A1"]
+        assert (sum(run["replayed"] for run in runs), sum(run["arrived"] for run in runs)) == (1, 1)
+        assert {(run["phase"], run["note"]) for run in runs} == {("done", "")}
+        for run in runs:
+            page = await plant.get(f"/ui/process-again?route=orders&run={run['name']}")
+            assert ("handled by others" in page) == bool(run["had"])
