@@ -22,7 +22,7 @@ from esb.config.specs.routes import RouteSpec
 from esb.config.specs.targets import TargetSpec
 from esb.engine.delivery.flow_control import BY_OPENING_HOURS
 from esb.engine.ingress.stored_problems import acknowledge_problem
-from esb.engine.store.notice_table import acknowledge_earlier, acknowledge_notice
+from esb.engine.store.notice_table import acknowledge_earlier, acknowledge_notice, read_summary_mark
 from esb.engine.store.outbox.transaction import Transaction
 from esb.errors import EsbError
 
@@ -101,12 +101,18 @@ def _list_targets(control: ControlBus, scope: str, name: str) -> list[str]:
 
 
 async def _acknowledge(control: ControlBus, request: ResumeRequest) -> Resumed:
-    """Ends a stored notice, also of a stopped bus. It stays for the messages after `seen`. Raises NotFound."""
+    """Ends a stored notice, also of a stopped bus. Raises NotFound.
+
+    With `seen`, a notice stays for its later messages, and that of a feature stays whole if it has changed. The name of
+    a poll's notice is a digest of the page, so it needs no `seen`.
+    """
     name = request.get("name", "")
     action = parse_action(request, "acknowledge")
     mark = await control.query(find_mark, request["seen"]) if request.get("seen") else None
 
     def acknowledge(transaction: Transaction) -> tuple[int, bool]:
+        if mark is not None and read_summary_mark(transaction.db, name) not in (None, mark):
+            return 1, False
         later = 0 if mark is None else acknowledge_earlier(transaction, name, mark, action)
         return later, not later and acknowledge_notice(transaction, name, action)
 
@@ -114,7 +120,8 @@ async def _acknowledge(control: ControlBus, request: ResumeRequest) -> Resumed:
         await control.bus.notices.wrong_results.save()
     later, was_stored = await control.access.commit(acknowledge)
     if later:
-        return {"resumed": f"notice {name} in part", "outdated": None, "later": later, "next": "esb status"}
+        resumed = f"notice {name}, but it has changed and stays open"
+        return {"resumed": resumed, "outdated": None, "later": later, "next": "esb status"}
     effect = ""
     if not was_stored:
         effect = ": from the next poll on, pages of this form count as empty. Other pages are still reported"

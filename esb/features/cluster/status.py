@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import sqlite3
 from collections import Counter
 from typing import TYPE_CHECKING
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.serializers import HomeJson, InboxJson, LossJson, ProblemJson, format_time
+from esb.admin.store.held_marks import format_seen
 from esb.engine.bus import Bus
+from esb.engine.store.notice_table import read_summary_mark
 from esb.errors import counted
 from esb.features.cluster.store import deposits
 from esb.message.part_names import Names
@@ -73,8 +76,7 @@ async def list_problems(control: ControlBus) -> list[ProblemJson]:
     These are forwarded messages that are lost or stuck, missing version marks of stores, and absent nodes that own
     routes.
     """
-    losses = await control.query(deposits.read_losses)
-    lost = [_lost_deposits(loss, control.node_name(""), control.names) for loss in losses]
+    lost = await control.query(_list_lost_deposits, control.node_name(""), control.names)
     if control.bus is None or find_node(control.bus) is None:
         return lost
     from esb.features.cluster.inbox.inboxes import Inboxes
@@ -91,7 +93,17 @@ async def list_problems(control: ControlBus) -> list[ProblemJson]:
     ]
 
 
-def _lost_deposits(loss: deposits.LostMessages, node: str, names: Names) -> ProblemJson:
+def _list_lost_deposits(db: sqlite3.Connection, node: str, names: Names) -> list[ProblemJson]:
+    """Lists the routes whose inbox has lost messages. The marks are read first, so that they cover no unshown loss."""
+    routes = [loss.route for loss in deposits.read_losses(db)]
+    marks = {route: read_summary_mark(db, deposits.name_notice(route)) for route in routes}
+    return [
+        _lost_deposits(loss, node, names, seen=format_seen(db, marks.get(loss.route) or 0))
+        for loss in deposits.read_losses(db)
+    ]
+
+
+def _lost_deposits(loss: deposits.LostMessages, node: str, names: Names, seen: str) -> ProblemJson:
     route = names.shown("route", loss.route)
     period = f"from {format_time(loss.first_at)} to {format_time(loss.last_at)}"
     messages = f"{counted(loss.count, 'message')} of route {route}, which node {node} accepted {period}"
@@ -105,6 +117,7 @@ def _lost_deposits(loss: deposits.LostMessages, node: str, names: Names) -> Prob
         "summary": summary,
         "command": acknowledge,
         "cause": str(loss.last_at),
+        "seen": seen,
     }
 
 

@@ -3,6 +3,7 @@ acknowledged."""
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -10,7 +11,7 @@ import click
 
 from esb.cli.client import call_api
 from esb.cli.options import config_option, json_option, table_options
-from esb.cli.output import print_response, print_table, print_with_next
+from esb.cli.output import CommandError, print_response, print_table, print_with_next
 from esb.cli.terminal import print_line
 
 if TYPE_CHECKING:
@@ -19,6 +20,8 @@ if TYPE_CHECKING:
     from esb.features.counters.endpoints import CountersConfirmed, CounterSet
 
 
+MAX_CONFIRMED = 10_000
+"""The longest list that the admin API returns."""
 _REASON_HELP = "The reason, which the audit log records."
 
 
@@ -55,8 +58,26 @@ def _messages(item: AwaitedJson) -> str:
 @json_option
 def close_acks(ids: tuple[str, ...], target: str | None, reason: str, file: Path | None, as_json: bool) -> None:
     """Close interchanges: esb no longer reports them, or waits for their acknowledgements. Nothing is sent again."""
+    if target is not None and os.isatty(0) and not as_json:
+        ids += _confirm_problems(file, target)
+        target = None
     response: AcksClosed = call_api(file, "POST", "/acks/close", {"ids": ids, "target": target, "reason": reason})
     print_with_next(response, as_json, lambda result: print_line(f"closed: {result['closed']}"))
+
+
+def _confirm_problems(file: Path | None, target: str) -> tuple[str, ...]:
+    """Shows the refused and overdue interchanges of a target, asks whether to close them, and returns their ids.
+
+    Raises CommandError if there are none, or the person declines.
+    """
+    found: AwaitedList = call_api(file, "GET", "/acks", {"target": target, "limit": MAX_CONFIRMED})
+    problems = [item for item in found["acks"] if item["state"] != "waiting"]
+    if not problems:
+        raise CommandError("no interchange of this target is refused or overdue. See esb acks", 1)
+    _print_acks({**found, "acks": problems})
+    if not click.confirm("Close these interchanges?", err=True):
+        raise CommandError("nothing was closed", 1)
+    return tuple(item["id"] for item in problems)
 
 
 @click.group(invoke_without_command=True, epilog="Example: esb counters")

@@ -19,9 +19,10 @@ from esb.features.page.rendering import url
 
 
 class _Decided(TypedDict):
-    """The response of the endpoint of any decision. All have `next`. Only a replay has the other fields."""
+    """The response of the endpoint of any decision. All have `next`. `selected` and `warnings` are of a replay."""
 
     next: str
+    later: NotRequired[int]
     selected: NotRequired[int]
     warnings: NotRequired[list[str]]
 
@@ -61,12 +62,11 @@ async def _render(page_request: PageRequest, typed: Mapping[str, str], **values:
 
 def _find_seen(status: BusStatus, address: str) -> str | None:
     """Returns the marks of the entries of the status that the decision at this address ends, if they have any."""
-    marks = [
-        entry["seen"]
-        for entry in (*status["problems"], *status["information"])
-        if entry.get("seen")
-        and any(item.address == address for item in list_remedies(entry["component"], "", entry.get("commands", ())))
-    ]
+    marks = []
+    for entry in (*status["problems"], *status["information"]):
+        remedies = list_remedies(entry["component"], "", [entry.get("command", ""), *entry.get("commands", ())])
+        if entry.get("seen") and any(remedy.address == address for remedy in remedies):
+            marks.append(entry["seen"])
     return ",".join(marks) or None
 
 
@@ -93,6 +93,9 @@ async def decide(page_request: PageRequest) -> web.Response:
         return page_request.redirect(
             url("/ui/replays", form["token"]), done(response, f"Sending has begun.{warnings}", "")
         )
+    if response.get("later"):
+        text = "The problem has changed since you looked, so it stays open."
+        return page_request.redirect("/", ActionNotice("attention", text))
     return page_request.redirect("/", done(response, f"{decision.label}: done.", ""))
 
 
