@@ -32,6 +32,7 @@ from esb.engine.store.sqlite.open_checks import DATABASE_NAME, connect_read_only
 from esb.errors import EsbError
 from esb.features.drafts.draft import ConfigDraft
 from esb.features.erasure.store.content_search import ContentMatch, ContentSearch, is_binary, pieces_of
+from esb.message.csv.joined_rows import ORIGINALS_KEY, UNSTORED_KEY
 
 ROWS_PER_STEP: Final = 200
 MAX_EXAMPLES: Final = 10
@@ -49,6 +50,8 @@ _OWNERS: Final = {
 _RELATED_KEYS: Final = """SELECT keys FROM message WHERE id IN (?1, (SELECT parent FROM message WHERE id = ?1),
 (SELECT min(id) FROM message WHERE parent = ?1))"""
 _BODY_OWNERS: Final = {"message": ("body", "edited"), "delivery": ("body", "edited"), "sent": ("body",)}
+_POSITIONS: Final = ("part", "copied_part", "rows", ORIGINALS_KEY, UNSTORED_KEY)
+"""The fields of a decision log that have only the bus's own numbers: lines, counts and sizes of rows."""
 
 Row = dict[str, Any]
 
@@ -121,7 +124,8 @@ class FullSearch:
         if self._content.may_be_in([cell for some in cells for cell in some.values()]):
             for row, some in zip(rows, cells, strict=True):
                 if self._content.may_be_in(list(some.values())):
-                    yield from ((row, name) for name, cell in some.items() if self._content.is_in_cell(cell))
+                    searched = _without_positions(some) if table == "message" else some
+                    yield from ((row, name) for name, cell in searched.items() if self._content.is_in_cell(cell))
 
     def _search_bodies(self, rows: Sequence[Row]) -> None:
         bodies = {row["id"]: row["data"] for row in rows if row["data"]}
@@ -301,6 +305,19 @@ def _cells(table: str, row: Row, key: str) -> dict[str, bytes]:
         if cell and type(cell) in (str, bytes)
     }
     return {name: cell for name, cell in cells.items() if name not in ("data", "file")} if table == "body" else cells
+
+
+def _without_positions(cells: dict[str, bytes]) -> dict[str, bytes]:
+    """Returns the cells of a message without the positions in its decision log. A damaged log is searched whole.
+
+    In a long file, some row has each short key as its line.
+    """
+    try:
+        decisions = msgspec.msgpack.decode(cells.get("trace", b""), type=dict[str, msgspec.Raw])
+    except msgspec.DecodeError:
+        return cells
+    others = {name: value for name, value in decisions.items() if name not in _POSITIONS}
+    return {**cells, "trace": msgspec.msgpack.encode(others)}
 
 
 def _find_owner(db: sqlite3.Connection, table: str, row: Row) -> tuple[int, str, str] | None:
