@@ -11,7 +11,6 @@ from esb.admin.access.withheld_fields import AttemptTexts, StatusText
 from esb.admin.api.merge_rules import Cursors, Earliest, Identity, Latest, Listed
 from esb.admin.api.name_fields import GroupName, PartName, TargetName
 from esb.admin.api.payload_fields import Reason
-from esb.admin.held.group_names import name_group
 from esb.admin.held.titles import make_title
 from esb.admin.held.troubles import Trouble
 from esb.admin.plain_values import BodyJson as BodyJson
@@ -37,6 +36,8 @@ class TextRedactor(Protocol):
     def redact_note(self, text: str, /) -> str: ...
 
     def redact_answer(self, text: str, /) -> str: ...
+
+    def name_group(self, group: str, /) -> str: ...
 
     def redact_keys(self, route: str, keys: Mapping[str, str], /) -> Mapping[str, str]: ...
 
@@ -314,7 +315,7 @@ def group_json(item: dead_letter_queries.DeadLetterGroup, redactor: TextRedactor
     return {
         "kind": QUEUE_OF_STATE[item.state],
         "count": item.count,
-        "group": name_group(item.fingerprint),
+        "group": redactor.name_group(item.fingerprint),
         "route": item.route,
         "target": item.target,
         "reason": redactor.redact_text(item.reason),
@@ -342,7 +343,7 @@ def dead_letter_json(item: dead_letter_queries.DeadLetter, redactor: TextRedacto
         "ended": None if item.ended_at is None else format_time(item.ended_at),
         "size": item.size,
         "edited": item.edited,
-        "group": name_group(item.fingerprint),
+        "group": redactor.name_group(item.fingerprint),
         "rows": item.part,
         "outdated": item.is_outdated,
     }
@@ -380,7 +381,7 @@ def delivery_json(row: DeliveryRow, redactor: TextRedactor) -> DeliveryJson:
         "due": None if row.due is None else format_time(row.due),
         "accepted": format_time(row.accepted_at),
         "ended": None if row.ended_at is None else format_time(row.ended_at),
-        "group": row.fingerprint and name_group(format_group(row.route, row.target, row.fingerprint)),
+        "group": row.fingerprint and redactor.name_group(format_group(row.route, row.target, row.fingerprint)),
         "node": row.node,
         "note": redactor.redact_note(row.note) if row.state == "delivered" else redactor.redact_text(row.note),
         "history": [attempt_json(item, redactor) for item in row.attempt_rows],

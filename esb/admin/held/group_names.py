@@ -1,12 +1,12 @@
 """The names of groups of held items. Pure functions.
 
 The store groups items by a part of their reason, which may have a value of a message. A name goes into addresses,
-commands and the audit log, so it has only the route and a digest.
+commands and the audit log, so it has only the route and a digest with a secret key.
 """
 
 from __future__ import annotations
 
-import hashlib
+import hmac
 import re
 from typing import Final
 
@@ -21,9 +21,9 @@ def is_stored_group(text: str) -> bool:
     return _STORED_GROUP.fullmatch(text) is not None
 
 
-def name_group(group: str) -> str:
+def name_group(group: str, key: bytes) -> str:
     """The name of a stored group, such as `orders/5d41402abc4b2a76`. Any other text stays as it is."""
     if not is_stored_group(group):
         return group
-    digest = hashlib.sha256(group.encode(errors="replace")).hexdigest()
+    digest = hmac.digest(key, group.encode(errors="replace"), "sha256").hex()
     return f"{group.partition('/')[0]}/{digest[:_DIGEST_CHARS]}"

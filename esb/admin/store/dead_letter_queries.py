@@ -25,6 +25,7 @@ from esb.admin.store.message_queries import (
     nest_counts,
 )
 from esb.config.contracts.waivers import broken_rules
+from esb.config.group_key import load_group_key
 from esb.engine.store.encryption.sealing import index_of
 from esb.engine.store.encryption.statements import opened
 from esb.engine.store.journeys import (
@@ -42,6 +43,7 @@ from esb.engine.store.journeys import (
 from esb.engine.store.outbox.rows import ENDED_IN_PLANNING, IS_HELD, Row, marking_damage, read_params, unpack_values
 from esb.engine.store.reader import as_of_one_moment
 from esb.engine.store.sqlite import body_table
+from esb.engine.store.sqlite.body_table import folder_of
 from esb.engine.store.sqlite.selects import Columns, select_value
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID
 from esb.message.causes import Cause
@@ -251,7 +253,8 @@ def _with_stored_group(db: sqlite3.Connection, which: Selection) -> Selection:
     route = which.fingerprint.partition("/")[0]
     rows = db.execute("SELECT target, fingerprint FROM held_group WHERE route = ?", (route,)).fetchall()
     groups = (format_group(route, target, fingerprint) for target, fingerprint in rows)
-    stored = next((group for group in groups if name_group(group) == which.fingerprint), which.fingerprint)
+    key = load_group_key(folder_of(db))
+    stored = next((group for group in groups if name_group(group, key) == which.fingerprint), which.fingerprint)
     return replace(which, fingerprint=stored)
 
 

@@ -20,7 +20,6 @@ from esb.admin.changes.seen_config import require_seen_config
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.dead_letter_details import PREVIEW_BYTES
 from esb.admin.held.failed_deliveries import DeliveryTrial, try_items
-from esb.admin.held.group_names import name_group
 from esb.admin.held.halted_targets import RejectionPauses, TargetHalt, find_halts, find_resumable, is_operator
 from esb.admin.held.outcome_counts import OutcomeCounts
 from esb.admin.held.outdated_items import list_warnings, read_outdated, read_warnings
@@ -418,7 +417,7 @@ async def _find_run(control: ControlBus, request: Named) -> ReplayRun:
 async def _run_json(control: ControlBus, run: ReplayRun, redactor: Redactor) -> ReplayJson:
     is_orphan = run.phase == "running" and (control.bus is None or control.bus.started != run.bus_started)
     if group := run.selection.get("group"):
-        run = replace(run, selection={**run.selection, "group": name_group(str(group))})
+        run = replace(run, selection={**run.selection, "group": redactor.name_group(str(group))})
     troubles = await control.query(read_troubles, [item.id for item in run.failed])
     selection = {name: value for name, value in run.selection.items() if name not in (ONLY_ROUTES, "row_key_at")}
     recorded = {name: value for name, value in asdict(run).items() if name in ReplayJson.__annotations__}

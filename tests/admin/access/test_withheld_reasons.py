@@ -108,6 +108,18 @@ async def test_each_code_is_named_and_found_with_its_field_but_no_text_of_an_err
     assert all(found["ada"])
 
 
+async def test_the_name_of_a_group_cannot_be_computed_from_a_guess_of_its_reason(tmp_path: Path) -> None:
+    """Whoever provokes the same error in a bus of their own gets another name."""
+    names = []
+    for folder in (tmp_path / "shop", tmp_path / "own"):
+        folder.mkdir()
+        async with open_careless_bus(folder, []) as bus:
+            (group,) = (await read(bus, "otto", "/held/dead", route="targets", target="rejected"))["groups"]
+            names.append(group["group"])
+    assert names[0] != names[1]
+
+
+@pytest.mark.slow
 async def test_a_group_is_selected_by_its_name_and_not_by_a_guess_of_its_reason(tmp_path: Path) -> None:
     stored = f"targets/rejected/permanent D440 {VALUE}.json went astray"
     async with open_careless_bus(tmp_path, []) as bus:

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from esb.admin.api.releases import RELEASE_PATH
 from esb.clock import Clock, wait_for_event
+from esb.config.group_key import adopt_group_key, load_group_key
 from esb.config.model import Config
 from esb.engine.delivery.flow_control import BY_TIME
 from esb.engine.peers import (
@@ -124,6 +125,7 @@ class Membership:
         self._new_notices: list[GroupNotice] = []
         self._has_notices = asyncio.Event()
         self._is_new = False
+        self._group_key = b""
         self._news_due = asyncio.Event()
         self._echo_at = self._saved_at = self._connected_at = 0.0
         self._reported_silent: frozenset[str] = frozenset()
@@ -140,6 +142,7 @@ class Membership:
             self.member_list.load(data)
         if only_workers:
             self.member_list.keep_workers(self._retired_ids)
+        self._group_key = await asyncio.to_thread(load_group_key, self._store.folder)
         await self._adopt_pauses()
         self.is_loaded.set()
 
@@ -277,6 +280,7 @@ class Membership:
             notices=notices,
             shared_hash=me.shared_hash,
             release=_RELEASE,
+            group_key=self._group_key,
         )
 
     async def broadcast(self, kind: str, body: bytes) -> None:
@@ -356,6 +360,16 @@ class Membership:
             self._has_notices.set()
         if news.requests_news:
             await self._reply_with_notices(message)
+        await self._adopt_group_key(news.group_key)
+
+    async def _adopt_group_key(self, offered: bytes) -> None:
+        """Adopts the lower key of another node, so that a group of held items has one name at all nodes."""
+        if not offered or (self._group_key and self._group_key <= offered):
+            return
+        try:
+            self._group_key = await asyncio.to_thread(adopt_group_key, self._store.folder, offered)
+        except OSError as error:  # the next heartbeat offers it again
+            log.info("the key for the names of groups could not be saved: %s", describe(error))
 
     def _take_notice(self, notice: GroupNotice) -> bool:
         """Records a cluster-wide action of another node, such as a pause, and returns whether to apply it here.

@@ -38,6 +38,8 @@ class NodeHeartbeat(Struct, frozen=True, array_like=True):
     """The hash of the configuration without the node's own addresses and data folder."""
     release: str = ""
     """The version of esb; empty up to 1.0."""
+    group_key: bytes = b""
+    """The key in the names of groups of held items; empty up to 1.0."""
 
 
 class Request(Struct, frozen=True, array_like=True):

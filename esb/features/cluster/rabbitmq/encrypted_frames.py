@@ -111,7 +111,7 @@ class FrameCipher:
         if kind != "news":
             return _seal(self._cipher, data, b"")
         news = control_messages.decode(NodeHeartbeat, data)
-        return _seal(self._cipher, data, control_messages.encode(replace(news, notices=())))
+        return _seal(self._cipher, data, control_messages.encode(replace(news, notices=(), group_key=b"")))
 
     def seal_with(self, data: bytes, outline: bytes) -> bytes:
         """Encrypts a record, and attaches `outline` as the plain part that a node without the key can read."""

@@ -16,6 +16,7 @@ import msgspec
 from msgspec import Struct
 
 from esb.admin.api.addresses import PORT_FILE
+from esb.config.group_key import GROUP_KEY_FILE
 from esb.config.locations import bus_data_folder
 from esb.config.pseudonyms import KEY_FILE
 from esb.config.sealed_files import DEAD_FRAMES_FOLDER, is_sealed_file, read_sealed
@@ -39,7 +40,7 @@ MAX_EXAMPLES: Final = 10
 
 _OF_STORE: Final = (DATABASE_NAME, f"{DATABASE_NAME}-wal", f"{DATABASE_NAME}-shm", BODIES_FOLDER)
 """Read through SQLite only: closing one of its files would drop the locks of this process."""
-_WITHOUT_CONTENT: Final = ("inflight", "lock", "home", "reserve", "limits", KEY_FILE, PORT_FILE)
+_WITHOUT_CONTENT: Final = ("inflight", "lock", "home", "reserve", "limits", KEY_FILE, GROUP_KEY_FILE, PORT_FILE)
 """Files and folders with only hashes, random bytes and the numbers of processes, files and ports."""
 _CACHES: Final = ("__pycache__", ".pytest_cache")
 _OF_ALL_WORKERS: Final = ("files", "other-files", "tests", "other-tests")

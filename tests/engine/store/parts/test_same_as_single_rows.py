@@ -18,6 +18,7 @@ from esb.admin.control_bus import create_control_bus
 from esb.admin.endpoints import find_endpoint
 from esb.admin.request_parsing import NotFound
 from esb.admin.serializers import to_plain
+from esb.config.group_key import GROUP_KEY_FILE
 from esb.errors import EsbError, MaybeSent, Unavailable
 from esb.message import ids
 from esb.testing.harness import open_harness
@@ -299,6 +300,7 @@ async def run_day(folder, way, seed, size):
     with pytest.MonkeyPatch.context() as monkeypatch:
         FailingRows(monkeypatch, errors)
         async with open_harness(text, folder=folder, real=["db", "latest", "log"]) as harness:
+            (harness.bus.store.folder / GROUP_KEY_FILE).write_bytes(b"the same in both runs")
             day = Day(harness, folder, text, seed)
             await day.live()
     ids._random_bits.clear()

@@ -112,6 +112,8 @@ async def test_one_node_replays_the_dead_letters_of_the_group_once(broker: Rabbi
             node.targets["erp"].forget()
         assert (await one.ask("/held/dead/preview"))["counts"] == {"same": 2}
         assert [(item["kind"], item["count"]) for item in (await one.ask("/held/held"))["groups"]] == [("dead", 2)]
+        [group_of_both] = (await two.ask("/held/dead"))["groups"]
+        assert (await one.ask(f"/held/dead/preview?group={group_of_both['group']}"))["counts"] == {"same": 2}
         for node in (one, two):
             assert (await node.ask("/replays", name="both", kind="dead", all=True, wait="1h"))["selected"] == 2
 
