@@ -16,8 +16,8 @@ from msgspec import Struct
 
 from esb.admin.access.message_excerpts import MAX_EXAMPLES
 from esb.admin.api.merge_rules import gaps_of
-from esb.admin.changes.config_view import ConfigJson
 from esb.admin.messages.message_view import MessageWithBody
+from esb.admin.monitoring.bus_status import BusStatus
 from esb.admin.request_parsing import BadRequest, Forbidden
 from esb.errors import EncodeError
 from esb.features.page.formats import format_moment
@@ -266,7 +266,7 @@ async def show_preview(page_request: PageRequest) -> web.Response:
     run = await page_request.get(ReplayJson, "/replays/{name}", name=name) if name else None
     is_running = run is not None and run["phase"] == "running"
     # Read before the preview, so that a change between the two refuses "Send again".
-    running = (await page_request.get(ConfigJson, "/config"))["hash"] if "id" in selection.query else None
+    running = (await page_request.get(BusStatus, "/status"))["hash"] if "id" in selection.query else None
     preview = RenderedSection("") if is_running else await selection.render(page_request)
     repeatable = {}
     if "id" in selection.query and run is None:

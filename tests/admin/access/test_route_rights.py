@@ -225,6 +225,17 @@ async def test_each_link_and_button_of_the_page_works_and_shows_no_other_route(b
 
 
 @pytest.mark.slow
+async def test_the_right_to_replay_is_enough_to_send_a_message_again_on_its_page(bus: PageBus) -> None:
+    delivered = (await ids_of(bus, "shop"))[0]
+    await sign_in(bus.client, "", "replay")
+    page = lxml.html.fromstring(await bus.text(f"/ui/process-again?id={delivered}"))
+    form = page.find(".//main").forms[-1]
+    assert form.fields["configuration"] == bus.harness.bus.config.hash
+    response = await bus.client.post(form.action, data={**form.fields, "reason": "lost"})
+    assert "is sent to shop-erp again" in await response.text()
+
+
+@pytest.mark.slow
 async def test_a_page_of_another_route_or_of_the_whole_bus_is_refused(bus: PageBus) -> None:
     own, other = (await ids_of(bus, "shop"))[0], (await ids_of(bus, "payroll"))[0]
     token = await sign_in(bus.client, "", "all")
