@@ -24,7 +24,7 @@ def test_an_unclear_time_is_refused_with_both_forms(text):
 
 
 @pytest.mark.slow
-async def test_each_endpoint_with_since_takes_a_duration(tmp_path):
+async def test_each_endpoint_with_since_takes_a_duration_and_refuses_another_text_with_400(tmp_path):
     fields = {"kind": "dead", "name": "a", "target": "erp", "reason": "a test", "rule": "a", "user_role": "admin"}
     refusing = {"3d": [], "soon": []}
     async with open_table_bus(tmp_path) as bus:
@@ -35,6 +35,8 @@ async def test_each_endpoint_with_since_takes_a_duration(tmp_path):
                 try:
                     await endpoint.run(control, {**required, **fields, "since": text, "until": text})
                 except EsbError as error:
-                    paths.extend([endpoint.path] if "is not a time" in str(error) else [])
+                    if "is not a time" in str(error):
+                        assert (error.admin_status, error.code) == (400, "C400"), endpoint.path
+                        paths.append(endpoint.path)
     assert refusing["3d"] == []
     assert len(refusing["soon"]) >= 12

@@ -39,6 +39,15 @@ READ_TIMEOUT_S: Final = 10.0
 """The time that a worker has to respond to a read."""
 
 
+class QueryRefused(EsbError):
+    """The members have refused a query. The error has the status and the code of their refusal."""
+
+    def __init__(self, status: int, refusal: Mapping[str, Any]) -> None:
+        super().__init__(refusal["title"])
+        self.admin_status = status
+        self.code = refusal["code"]
+
+
 class Members:
     """The other members of a running bus: the nodes on its broker, or without one the workers of this machine."""
 
@@ -77,10 +86,13 @@ class Members:
         return merge_responses(endpoint, [MemberResponse(name, *own)], others, request.get("limit"))
 
     async def read(self, path: str, **parameters: object) -> Any:
-        """The merged response of all members to a query. Raises Busy when none gives one."""
-        _, response = await self.ask_all(find_endpoint("GET", path), parameters)
+        """The merged response of all members to a query.
+
+        Raises QueryRefused when the query is wrong, and Busy when no member can respond.
+        """
+        status, response = await self.ask_all(find_endpoint("GET", path), parameters)
         if "title" in response:
-            raise Busy(response["title"])
+            raise QueryRefused(status, response) if 400 <= status < 500 else Busy(response["title"])
         return {**response, "absent": to_plain(response.get("absent"))}
 
     async def query(self, endpoint: Endpoint, request: Mapping[str, Any], scope: str = "") -> tuple[int, Any]:

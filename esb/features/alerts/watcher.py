@@ -81,7 +81,7 @@ async def run_alerts(bus: Bus) -> None:
 
 def group_reader(bus: Bus) -> ReadGroup:
     """Returns a function that sends a GET request to all workers and nodes, and merges their responses. That function
-    raises Busy.
+    raises Busy and QueryRefused.
     """
     return Members(create_control_bus(bus)).read
 

@@ -62,7 +62,8 @@ def run_schemathesis(folder: Path, port: int, examples: int, *options: str) -> N
             str(Path(sys.executable).parent / "schemathesis"), "run", "openapi.json", "--url",
             f"http://127.0.0.1:{port}", "--checks", "not_a_server_error,status_code_conformance,"
             "content_type_conformance,response_schema_conformance", "--max-examples", str(examples), "--phases",
-            "fuzzing", "--seed", "1", "--no-color", "--generation-with-security-parameters", "false", *options,
+            "fuzzing", "--seed", "1", "--no-color", "--generation-with-security-parameters", "false",
+            "--warnings", "off", *options,
         ],
         cwd=folder, capture_output=True, text=True, timeout=400, check=False,
     )  # fmt: skip
