@@ -14,11 +14,6 @@ from support.servers.rabbit import Rabbit
 
 SAMPLE = {"keep-a-table-equal"}
 """The job that CI runs. It has a corrected file."""
-OTHER_ANSWERS = {
-    "partner-keys-and-dedupe": "a route without `once` has no home, so the other node answers a repeated "
-    "`Idempotency-Key` with duplicate = false; the target still gets the message once",
-}
-"""The jobs whose senders get another answer from two nodes, with the reason. A line without a difference fails."""
 
 
 def marks_of(name: str) -> list[pytest.MarkDecorator]:
@@ -74,8 +69,5 @@ async def test_workers_and_nodes_give_the_result_of_one_box(
     }.items():
         async with open_site(name, job, tmp_path / folder, servers, layout) as site:
             found = [results async for results in run_three_days(site, job)]
-        if layout.broker and name in OTHER_ANSWERS:
-            assert found[-1]["answers"] != expected[-1]["answers"], OTHER_ANSWERS[name]
-            found[-1]["answers"] = expected[-1]["answers"]
         for results, of_one_box in zip(found, expected, strict=True):
             assert results == of_one_box, folder
