@@ -176,6 +176,8 @@ async def depot(site: Site) -> None:
     topic = site.partners["topic"] = kafka.make_topic()
     site.ports.update({"127.0.0.1:9092": _port_of(kafka.address), "127.0.0.1:8081": _port_of(registry.url)})
     site.settings.append(f'route.parcels.from = {{ topic = "{topic}", group = "{topic}" }}')
+    if len(site.nodes) > 1:
+        site.waivers.append('code = "W333"\nat = "route.parcels"\nreason = "both nodes share this local Kafka"')
 
 
 async def change_parcels(site: Site) -> None:

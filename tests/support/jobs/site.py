@@ -98,8 +98,8 @@ class Node:
 
 class Site:
     """The configuration is that of the page, with a free local port for each address. `settings` are the lines of an
-    environment. `partners` has the servers and mocks that later actions need. `receivers` lists what each mock has
-    got, and `answers` what the senders have got."""
+    environment, and `waivers` answer findings that only these local addresses cause. `partners` has the servers and
+    mocks that later actions need. `receivers` lists what each mock has got, and `answers` what the senders have got."""
 
     def __init__(self, page: Page, folder: Path, servers: dict[str, Any], layout: Layout) -> None:
         self.page = page
@@ -107,6 +107,7 @@ class Site:
         self.partners = dict(servers)
         self.ports: dict[str, int] = defaultdict(free_port)
         self.settings = _schedules(page)
+        self.waivers: list[str] = []
         self.headers: dict[str, str] = {}
         self.stack = AsyncExitStack()
         self.receivers: dict[str, Callable[[], Sequence[object]]] = {}
@@ -133,6 +134,7 @@ class Site:
 
     def configure(self) -> None:
         config = _ADDRESS.sub(lambda found: f"127.0.0.1:{self.ports[found[0]]}", self.page.files["routes.toml"])
+        config += "".join(f"\n[[waive]]\n{waiver}\nuntil = 2999-12-31\n" for waiver in self.waivers)
         self.write("routes.toml", config.encode())
         for node in self.nodes:
             self.write(f"routes.{node.name}.toml", "\n".join([*node.settings(self.page), *self.settings]).encode())
