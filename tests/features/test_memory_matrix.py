@@ -60,12 +60,15 @@ HOME_ELSEWHERE = {
 }
 
 
-def row(name: str, first_start: Action, *change: Action, named: Mapping[str, str] = {}) -> Any:
-    """`named` has the cells that differ from a restart, each with a pattern for the warning."""
+def row(name: str, first_start: Action, *change: Action, named: Mapping[str, str] = {}, may_warn: bool = False) -> Any:
+    """`named` has the cells that differ from a restart, each with a pattern for the warning.
+
+    With `may_warn` nothing is lost, but the plan cannot know that, because it does not run the queries of sources.
+    """
     marks = [] if name in IN_CI else [pytest.mark.soak]
     if name.startswith("nodes"):
         marks.append(pytest.mark.rabbitmq)
-    return pytest.param(first_start, change, named, id=name, marks=marks)
+    return pytest.param(first_start, change, named, may_warn, id=name, marks=marks)
 
 
 ROWS = [
@@ -94,7 +97,14 @@ ROWS = [
     row("tap-and-second-route", ONE_PROCESS, apply(add_tap, project.add_route)),
     row("moved-folder", ONE_PROCESS, move_folder),
     row("steps-and-rollback", ONE_PROCESS, apply(project.add_steps), send_first_news, roll_back),
-    row("longer-queries", ONE_PROCESS, days.let_overlap_pass, apply(project.extend_queries), named=NEWEST_AGAIN),
+    row("longer-queries", ONE_PROCESS, days.let_overlap_pass, apply(project.extend_queries), may_warn=True),
+    row(
+        "other-content-of-queries",
+        start(project.extend_queries),
+        days.let_overlap_pass,
+        apply(project.convert_notes),
+        named=NEWEST_AGAIN,
+    ),
     # New names without `was`
     row("rename-routes", ONE_PROCESS, WITHOUT_WAS, named=ROUTES_LEFT),
     row("rename-and-rollback", ONE_PROCESS, WITHOUT_WAS, send_first_news, roll_back, named=INTERIM_LEFT),
@@ -114,9 +124,14 @@ ROWS = [
 ]
 
 
-@pytest.mark.parametrize(("first_start", "change", "named"), ROWS)
+@pytest.mark.parametrize(("first_start", "change", "named", "may_warn"), ROWS)
 async def test_a_change_keeps_each_memory_or_names_it(
-    first_start: Action, change: list[Action], named: Mapping[str, str], tmp_path: Path, request: pytest.FixtureRequest
+    first_start: Action,
+    change: list[Action],
+    named: Mapping[str, str],
+    may_warn: bool,
+    tmp_path: Path,
+    request: pytest.FixtureRequest,
 ) -> None:
     def find_differences() -> dict[str, Any]:
         cells = days.read_cells(site.partners)
@@ -134,5 +149,5 @@ async def test_a_change_keeps_each_memory_or_names_it(
         assert find_differences().keys() == named.keys(), str(find_differences())
         for kind, pattern in named.items():
             assert re.search(pattern, "\n".join(site.plans)), f"no plan names the loss of {kind}"
-        if not named:
+        if not named and not may_warn:
             assert "leaves behind" not in "\n".join([*site.plans, site.read_logs()])

@@ -182,6 +182,11 @@ def extend_queries(text: str) -> str:
     return _replace(text, r"tickets\?", "tickets?limit=50&")
 
 
+def convert_notes(text: str) -> str:
+    """Gives the column of `extend_queries` other values."""
+    return _replace(text, ", note FROM ", ", upper(note) AS note FROM ")
+
+
 def use_connections(text: str) -> str:
     text = _replace(text, r"from\.sql = .*", 'from.connection = "db"')
     text = _replace(text, r'http = "(POST|PUT) \$partners', r'connection = "api"\nmethod = "\1"\npath = "')
