@@ -9,6 +9,8 @@ from collections.abc import Callable
 from functools import partial
 
 from esb.config.model import Config
+from esb.config.route_graph import RouteGraph
+from esb.config.ways import receivers_of
 from esb.engine.delivery.lane import Lane
 from esb.engine.store.outbox.ordering import apply_when_stuck, end_lines
 from esb.engine.store.outbox.transaction import Transaction
@@ -85,6 +87,8 @@ def limit_backlogs(store: Store, config: Config) -> None:
     """Gives the store the backlog limit of each target: how many deliveries and bytes may wait for it."""
     names = config.names
     store.backlog.partners = {names.stored("route", row): names.stored("target", row) for row in config.rows}
+    reached = RouteGraph(config.routes).reached(store.backlog.partners)
+    store.backlog.shared_targets = set(receivers_of(config, reached)).difference(store.backlog.partners.values())
     for target in config.targets.values():
         limit = target.backlog
         store.backlog.set_limit(

@@ -13,6 +13,7 @@ from itertools import groupby
 from operator import attrgetter
 
 from esb.clock import Clock, sleep_or_event, wait_for_event
+from esb.engine.delivery.queue_shares import QueueShares
 from esb.engine.store.outbox import delivery_batches, engine_queries
 from esb.engine.store.outbox.engine_queries import read_due
 from esb.engine.store.outbox.handed_over import KEY_PENDING
@@ -72,6 +73,11 @@ class ReadyRows:
                 return True
         return False
 
+    def move_to_front(self, numbers: Sequence[int]) -> None:
+        """Lets the rows with these numbers go first, in this order."""
+        places = {number: place for place, number in enumerate(numbers)}
+        self.rows = deque(sorted(self.rows, key=lambda row: places.get(row.row, len(places))))
+
     async def next(self) -> StoredDelivery:
         """Takes the next row, and waits until there is one."""
         while not self.rows:
@@ -116,7 +122,7 @@ class PrefetchWindow:
 
     New rows come directly from their commit while there is room and no older row waits in the store. Otherwise they are
     read from the store by due time. A row occupies its slot until `release`, so it is not read a second time while it
-    is under way.
+    is under way. At a target that partners or hosts share, `shares` lets some rows pass the others.
     """
 
     def __init__(self, target: str, store: Store, clock: Clock, rows: int = MAX_ROWS) -> None:
@@ -124,6 +130,7 @@ class PrefetchWindow:
         self._store = store
         self._clock = clock
         self._max_rows = rows
+        self.shares = QueueShares(target, store, clock)
         self._ready = ReadyRows()
         self.next = self._ready.next
         self.next_ready = self._ready.next_ready
@@ -180,21 +187,22 @@ class PrefetchWindow:
             if not has_added_all:
                 self.refresh()
 
-    def _add_while_room(self, rows: Iterable[StoredDelivery]) -> bool:
-        """Adds the rows that are not in memory yet. Returns whether there was room for all."""
+    def _add_while_room(self, rows: Iterable[StoredDelivery], stretch: int = 1) -> bool:
+        """Adds the rows that are not in memory yet, up to `stretch` times the limits. Returns whether all had room."""
         sizes = self._sizes
         total_bytes = self._total_bytes
-        max_rows = self._max_rows
+        max_rows = self._max_rows * stretch
+        max_bytes = MAX_BYTES * stretch
         has_room = True
         added = []
         for row in rows:
             if row.row in sizes:
                 continue
             size = 0 if row.content is None else row.size
-            if sizes and (len(sizes) >= max_rows or total_bytes + size > MAX_BYTES):
+            if sizes and (len(sizes) >= max_rows or total_bytes + size > max_bytes):
                 has_room = False
                 break
-            if ROWS_KEY in row.values and not self._add_rows_of_part(row):
+            if ROWS_KEY in row.values and not self._add_rows_of_part(row, max_rows):
                 has_room = False
                 break
             sizes[row.row] = size
@@ -216,10 +224,10 @@ class PrefetchWindow:
         if self._more_in_store:
             self._changed.set()
 
-    def _add_rows_of_part(self, part: StoredDelivery) -> bool:
+    def _add_rows_of_part(self, part: StoredDelivery, max_rows: int) -> bool:
         """Occupies a slot for each row of a part. Returns False if there is no room, or the part is outdated."""
         numbers = part.numbers
-        is_too_large = bool(self._sizes) and len(self._sizes) + len(numbers) > self._max_rows
+        is_too_large = bool(self._sizes) and len(self._sizes) + len(numbers) > max_rows
         if is_too_large or self._store.is_divided(part):
             return False
         self._parts[part.row] = numbers
@@ -261,7 +269,7 @@ class PrefetchWindow:
         size = _bytes_in_memory(delivery)
         if delivery.row in self._sizes or delivery.row in self._to_read_again or not self._has_room(size):
             return False
-        if ROWS_KEY in delivery.values and not self._add_rows_of_part(delivery):
+        if ROWS_KEY in delivery.values and not self._add_rows_of_part(delivery, self._max_rows):
             return False
         self._sizes[delivery.row] = size
         self._total_bytes += size
@@ -288,6 +296,14 @@ class PrefetchWindow:
             self._half_empty.set()
         if self._more_in_store and len(self._ready.rows) < half:
             self._changed.set()
+        if self._ready.rows and self.shares.is_shared:
+            self.shares.count_ended(len(rows))
+            if self._needs_round:
+                self._changed.set()
+
+    @property
+    def _needs_round(self) -> bool:
+        return bool(self._ready.rows) and self.shares.needs_round(self._ready.rows[0].row)
 
     def skip(self, rows: Sequence[StoredDelivery]) -> None:
         """Leaves rows in the store until `end_skipping`, so that later ones get their slots."""
@@ -414,6 +430,8 @@ class PrefetchWindow:
     async def _read_due(self) -> float | None:
         """Fills the window. Returns the seconds until the next row is due, None when only a change can make one due."""
         self._changed.clear()
+        if self._needs_round:
+            await self._begin_round()
         room = self._max_rows - len(self._sizes)
         if room < self._max_rows // 4 or self._total_bytes > MAX_BYTES // 2:
             self._more_in_store = True  # read when there is room again: a retry may become due meanwhile
@@ -424,6 +442,28 @@ class PrefetchWindow:
             return None if self._sizes else 0.0
         next_due = await self._store.read(engine_queries.next_due, self.target, now)
         return None if next_due is None else max(next_due - self._clock.now(), 0.001)
+
+    async def _begin_round(self) -> None:
+        """Brings the next rows of each share to the front. They may double the window, which a flood has filled."""
+        queued = [row.row for row in self._ready.rows]
+        chosen = await self.shares.choose_round(queued, taken=self._skipped.union(self._sizes).difference(queued))
+        if not chosen:
+            return
+        missing = [number for number in chosen if number not in self._sizes]
+        self._is_reading_page = True
+        try:
+            rows = await self._store.read(engine_queries.read_chosen, missing, self._clock.now(), MAX_BYTES)
+        finally:
+            released = self._end_reading()
+        self._add_while_room([row for row in rows if row.row not in released], stretch=2)
+        self._ready.move_to_front(chosen)
+
+    def _end_reading(self) -> set[int]:
+        """Returns the rows that were released during a read: `enqueue` may have added one that was then settled."""
+        self._is_reading_page = False
+        released = self._removed_while_reading
+        self._removed_while_reading = set()
+        return released
 
     async def _read_page(self, now: float, room: int) -> None:
         """Adds the next due rows of the store, and behind them the rows that were committed meanwhile.
@@ -441,11 +481,8 @@ class PrefetchWindow:
             free_bytes = MAX_BYTES - self._total_bytes
             rows, has_more = await self._store.read(read_due, self.target, now, room, excluded, free_bytes)
         finally:
-            self._is_reading_page = False
             self._held_back = None
-            # A row may have been added by `enqueue`, and even have been settled, while this read ran.
-            released = self._removed_while_reading
-            self._removed_while_reading = set()
+            released = self._end_reading()
             if not has_more:
                 rows = rows + newer
             has_added_all = self._add_while_room([row for row in rows if row.row not in released])

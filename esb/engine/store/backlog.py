@@ -57,6 +57,8 @@ class Backlog:
         """The targets that have reached their limits, each with the messages that were admitted since, by route."""
         self.partners: Mapping[str, str] = {}
         """For the route of each partner, the name of the partner's own target."""
+        self.shared_targets: Collection[str] = ()
+        """The other targets that the routes of partners reach."""
         self.keeps_up: dict[str, Callable[[Mapping[str, str]], bool]] = {}
         """For each target with many servers: whether the server for these values of a delivery has no backlog."""
         self._peaks: dict[str, int] = {}

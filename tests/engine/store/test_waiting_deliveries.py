@@ -29,6 +29,7 @@ from esb.admin.store.dead_letter_queries import Selection
 from esb.clock import VirtualClock
 from esb.engine.delivery.outbox_relay import PrefetchWindow
 from esb.engine.store import retention
+from esb.engine.store.backlog import Backlog, BacklogLimits
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox.engine_queries import read_due
 from esb.engine.store.records import Stored, StoredDelivery
@@ -229,6 +230,7 @@ class Rows:
 
     def __init__(self) -> None:
         self.rows: list[StoredDelivery] = []
+        self.backlog = Backlog(BacklogLimits())
 
     async def read(self, query: Any, *arguments: Any) -> Any:
         return await getattr(self, query.__name__)(*arguments)

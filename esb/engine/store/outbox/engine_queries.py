@@ -5,12 +5,16 @@ start.
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Container, Sized
+import sys
+from collections.abc import Container, Iterator, Mapping, Sequence, Sized
 from contextlib import closing
 from typing import Protocol, cast
 
+import msgspec
+
+from esb.engine.store.encryption.sealing import SealingConnection, open_cell
 from esb.engine.store.outbox.facts import IS_TO_RECIPIENT, Stage
-from esb.engine.store.outbox.rows import HAS_RECIPIENTS
+from esb.engine.store.outbox.rows import HAS_RECIPIENTS, read_params
 from esb.engine.store.outbox.transaction import iter_deliveries
 from esb.engine.store.records import MessageStatus, SenderStatus, StoredDelivery
 from esb.engine.store.sqlite.selects import select_rows, select_value
@@ -22,6 +26,12 @@ from esb.plugin.remote_steps import ROUTE_PREFIX
 _DUE = """SELECT row_number() OVER (ORDER BY due, id) AS position, id FROM (SELECT id, due FROM delivery
 WHERE target = ? AND state = 'due' AND due IS NOT NULL AND due <= ? ORDER BY due, id LIMIT ?)"""
 _NEXT_DUE = "SELECT min(due) FROM delivery WHERE target = ? AND state = 'due' AND due IS NOT NULL AND due > ?"
+_DUE_NUMBERS = """SELECT json_group_array(id) FROM (SELECT id FROM delivery
+WHERE target = ? AND state = 'due' AND due IS NOT NULL AND due <= ? ORDER BY due, id)"""
+_WANTED = "json_each(?) wanted CROSS JOIN delivery d ON d.id = wanted.value"
+_STILL_DUE = f"SELECT d.id FROM {_WANTED} WHERE d.state = 'due' AND d.due <= ?"
+_ORIGINS = f"""SELECT d.id, coalesce(root.route, m.route) AS route, iif(?, hex(d.params), '') AS params FROM {_WANTED}
+CROSS JOIN message m ON m.id = d.message LEFT JOIN message root ON root.id = m.root"""
 
 
 class RowSet(Container[int], Sized, Protocol):
@@ -38,6 +48,19 @@ def read_due(
     enough = limit + len(in_hand) + 1  # one more shows whether more are left
     due = sorted(select_rows(db, "position, id", _DUE, (target, now, enough)))
     fresh = [number for _, number in due if number not in in_hand]
+    return _read_up_to(db, fresh, limit, size)
+
+
+def read_chosen(db: sqlite3.Connection, numbers: Sequence[int], now: float, size: int) -> list[StoredDelivery]:
+    """Returns those of these deliveries that are still due, until their bodies have reached `size` bytes."""
+    due = {number for (number,) in select_rows(db, "id", _STILL_DUE, (msgspec.json.encode(numbers), now))}
+    rows, _ = _read_up_to(db, [number for number in numbers if number in due], sys.maxsize, size)
+    return rows
+
+
+def _read_up_to(
+    db: sqlite3.Connection, fresh: Sequence[int], limit: int, size: int | None
+) -> tuple[list[StoredDelivery], bool]:
     rows: list[StoredDelivery] = []
     bytes_read = 0
     rows_read = 0
@@ -49,6 +72,23 @@ def read_due(
             if rows_read >= limit or (size is not None and bytes_read >= size):
                 return rows, row.row != fresh[-1]
     return rows, len(fresh) > limit
+
+
+def read_due_numbers(db: sqlite3.Connection, target: str, now: float) -> list[int]:
+    """Returns the numbers of all due deliveries of a target, in the order of their due times."""
+    return msgspec.json.decode(select_value(db, _DUE_NUMBERS, (target, now)), type=list[int])
+
+
+def read_origins(
+    db: sqlite3.Connection, numbers: Sequence[int], *, with_values: bool
+) -> Iterator[tuple[int, str, Mapping[str, str]]]:
+    """Yields the number of each delivery, the route at which its message entered the bus, and its values."""
+    parameters = (with_values, msgspec.json.encode(numbers))
+    for number, route, text in select_rows(db, "id, route, params", _ORIGINS, parameters):
+        params = bytes.fromhex(text) or None
+        if isinstance(db, SealingConnection):
+            params = open_cell(db.cipher, params)
+        yield number, route, read_params(params).values
 
 
 def next_due(db: sqlite3.Connection, target: str, after: float) -> float | None:

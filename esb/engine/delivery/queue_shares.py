@@ -1,0 +1,103 @@
+"""Lets partners, and hosts that come from the message, take turns in the queue of a target that they share.
+
+The due rows of one partner for one host are a *share*. While rows wait, the window brings the first rows of each share
+to the front of its queue, a *round* at a time. Of an order key only the first row is due, so no round breaks an order.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+import sys
+from collections.abc import Callable, Container, Mapping, Sequence
+from itertools import batched, chain, zip_longest
+from typing import Final
+
+from esb.clock import Clock
+from esb.engine.store.outbox.engine_queries import read_due_numbers, read_origins
+from esb.engine.store.store import Store
+from esb.groups import group_pairs
+
+ROUND_S: Final = 0.2
+"""The shortest time between two rounds."""
+ROUND_S_PER_ROW: Final = 5e-6
+"""A round looks at the number of each due row, so a long backlog gets fewer rounds."""
+MAX_ROUND_ROWS: Final = 1000
+ORIGINS_PER_READ: Final = 5000
+"""Other targets use the store between two reads."""
+
+
+def interleave(queues: Sequence[Sequence[int]], count: int) -> list[int]:
+    """Takes the first `count` rows of each queue in turns. A row that is in two queues is taken once."""
+    turns = zip_longest(*(queue[:count] for queue in queues))
+    return [number for number in dict.fromkeys(chain.from_iterable(turns)) if number is not None]
+
+
+class QueueShares:
+    """Chooses the rounds of one target."""
+
+    def __init__(self, target: str, store: Store, clock: Clock) -> None:
+        self.server_of: Callable[[Mapping[str, str]], str] | None = None
+        """Set for a target whose host comes from the message."""
+        self._target = target
+        self._store = store
+        self._clock = clock
+        self._shares: dict[int, str] = {}
+        """The share of each row that was due at the last round."""
+        self._began_at = 0.0
+        self._ended_rows = 0
+        self._must_go_first: Container[int] = ()
+        """A round with one row of each share. A new round before its end would never let the last shares send."""
+
+    @property
+    def is_shared(self) -> bool:
+        return self.server_of is not None or self._target in self._store.backlog.shared_targets
+
+    @property
+    def _round_s(self) -> float:
+        return ROUND_S + ROUND_S_PER_ROW * len(self._shares)
+
+    def count_ended(self, count: int) -> None:
+        """Counts rows that the target has finished with. Its speed decides the size of a round."""
+        self._ended_rows += count
+
+    def needs_round(self, first: int) -> bool:
+        """Whether it is time for a round, while this row is the first in the queue."""
+        has_waited = self._clock.now() >= self._began_at + self._round_s
+        return self._ended_rows > 0 and has_waited and first not in self._must_go_first
+
+    async def choose_round(self, queued: Sequence[int], taken: Container[int]) -> list[int]:
+        """Returns the rows that should be sent next, apart from those that are `taken`. Raises StoreError.
+
+        The rows that are `queued` in memory take their turn too, because some of them may not be in the store.
+        """
+        now = self._clock.now()
+        expected_rows = int(self._ended_rows * self._round_s / (now - self._began_at))
+        self._began_at = now
+        self._ended_rows = 0
+        self._must_go_first = ()
+        await self._update_shares(now)
+        shares = group_pairs((share, number) for number, share in self._shares.items() if number not in taken)
+        if len(shares) < 2:
+            return []
+        count = max(min(expected_rows, MAX_ROUND_ROWS) // len(shares), 1)
+        shortest_first = sorted(shares.values(), key=len)[: MAX_ROUND_ROWS - 1]
+        chosen = interleave([*shortest_first, queued], count)
+        if count == 1:
+            self._must_go_first = set(chosen)
+        return chosen
+
+    async def _update_shares(self, now: float) -> None:
+        due = await self._store.read(read_due_numbers, self._target, now)
+        known = self._shares
+        unknown = [number for number in due if number not in known]
+        for numbers in batched(unknown, ORIGINS_PER_READ, strict=False):
+            known |= await self._store.read(self._read_shares, numbers)
+        self._shares = {number: known[number] for number in due if number in known}
+
+    def _read_shares(self, db: sqlite3.Connection, numbers: Sequence[int]) -> dict[int, str]:
+        shares = {}
+        for number, route, values in read_origins(db, numbers, with_values=self.server_of is not None):
+            partner = route if route in self._store.backlog.partners else ""
+            server = "" if self.server_of is None else self.server_of(values)
+            shares[number] = sys.intern(f"{partner} {server}")
+        return shares
