@@ -17,6 +17,7 @@ from esb.admin.monitoring.private_folders import private_folder_problems
 from esb.admin.monitoring.source_problems import (
     list_hanging_polls,
     list_refused_partners,
+    list_refused_strangers,
     list_source_information,
     list_source_problems,
     with_source_notices,
@@ -133,6 +134,7 @@ async def list_information(control: ControlBus) -> list[InformationJson]:
     """Collects the entries of the status that need no action, also those of the features."""
     return [
         *await notice_information(control),
+        *list_refused_strangers(control),
         *await list_source_information(control),
         *await certificate_information(control),
         *occupancy_information(control),

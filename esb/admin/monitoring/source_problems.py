@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Mapping
 from typing import Final, cast
 
 from esb.admin.control_bus import ControlBus
@@ -13,6 +14,7 @@ from esb.config.pseudonyms import build_mask
 from esb.engine.bus import Bus
 from esb.engine.ingress.source_runner import sources_of
 from esb.engine.ingress.stored_problems import StoredProblem, read_problems
+from esb.network.callers.gate import RefusedCall
 
 MAX_PER_SOURCE: Final = 10
 TAKEOVER_S: Final = 60.0
@@ -61,32 +63,42 @@ def list_hanging_polls(control: ControlBus) -> list[ProblemJson]:
 
 
 def list_refused_partners(control: ControlBus) -> list[ProblemJson]:
-    """The sources of single partners that have refused a request since their last message.
+    """The sources that have refused a request which is known to be their partner's. The bus stays ready."""
+    refusals = {} if control.bus is None else control.bus.services.gate.partner_refusals
+    entries = _describe_refusals(control, refusals, "of its partner")
+    return [cast(ProblemJson, {**entry, "state": "degraded"}) for entry in entries]
 
-    Anybody can cause this, so it is not stored, and the bus stays ready. For a source with many callers, a refusal is
-    no problem.
-    """
+
+def list_refused_strangers(control: ControlBus) -> list[InformationJson]:
+    """The sources that have refused a request in their partner's name. Anybody can send one, so it is no problem."""
+    refusals = {} if control.bus is None else control.bus.services.gate.last_refusals
+    entries = _describe_refusals(control, refusals, "in the name of its partner")
+    red_sources = {problem["component"] for problem in list_refused_partners(control)}
+    return [entry for entry in entries if entry["component"] not in red_sources]
+
+
+def _describe_refusals(control: ControlBus, refusals: Mapping[str, RefusedCall], whose: str) -> list[InformationJson]:
+    """Describes the refusals at the sources of single partners, unless a message has come since."""
     bus = control.bus
-    if bus is None:
+    if bus is None or not refusals:
         return []
-    problems: list[ProblemJson] = []
+    entries: list[InformationJson] = []
     for name, route, spec in sources_of(control.config):
-        last = bus.services.gate.last_refusals.get(name)
+        last = refusals.get(name)
         since = max(bus.services.last_reads.get(name, 0.0), control.current_time - REFUSAL_SHOWN_S)
         if last is None or last.at < since or route.off:
             continue
         shown = control.names.shown("route", route.name)
         if shown in control.config.rows or "evidence" in spec.traits:
-            problem: ProblemJson = {
+            entry: InformationJson = {
                 "component": name,
-                "state": "degraded",
-                "title": f"Route {shown} has refused a request in the name of its partner",
+                "title": f"Route {shown} has refused a request {whose}",
                 "reason": f"{last.code} {last.reason} (from {last.address}, at {format_time(last.at)})",
                 "trouble": describe_code(last.code),
                 "command": f"esb docs {last.code}",
             }
-            problems.append(problem)
-    return problems
+            entries.append(entry)
+    return entries
 
 
 async def list_source_information(control: ControlBus) -> list[InformationJson]:

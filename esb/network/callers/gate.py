@@ -95,6 +95,8 @@ class Gate:
         self.refusals: Counter[str] = Counter()
         self.last_refusals: dict[str, RefusedCall] = {}
         """By the name of the source."""
+        self.partner_refusals: dict[str, RefusedCall] = {}
+        """The last one that is known to be of the source's partner. It is kept apart, so that no stranger hides it."""
         self.count_refusal: Callable[[str, str], None] = lambda route, code: None
         self.journal_refusal: Callable[[str, str, str, str], None] = lambda route, code, address, reason: None
         self._clock = clock
@@ -140,7 +142,9 @@ class Gate:
             raise
         return caller
 
-    async def report_login(self, component: str, address: str, refusal: Problem | None, user: str | None) -> None:
+    async def report_login(
+        self, component: str, address: str, refusal: Problem | None, user: str | None, is_partner: bool = False
+    ) -> None:
         """Records and delays a login that an adapter has checked itself. This implements `Context.report_login`.
 
         With `user` it was a password, which is slowed down as one of HTTP Basic is.
@@ -156,8 +160,12 @@ class Gate:
                 self._slowdown.charge(guessed)
             elif wait:
                 await self._clock.sleep(wait)
-        if refusal is not None:
-            await self._delay(component, address, refusal.code, refusal.message)
+        if refusal is None:
+            return
+        if is_partner:
+            reason = one_line(refusal.message, 400)
+            self.partner_refusals[component] = RefusedCall(self._clock.now(), address, refusal.code, reason)
+        await self._delay(component, address, refusal.code, refusal.message)
 
     async def _withhold_guesses(self, auth: Auth, credentials: Credentials) -> Caller:
         """Authenticates a request, and slows down the guessing of passwords.

@@ -6,6 +6,7 @@ import asyncio
 import re
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, nullcontext
+from ipaddress import ip_address
 from pathlib import PureWindowsPath
 from typing import Final
 
@@ -51,6 +52,8 @@ class As2Receiver:
         self._login = Login(context, ())
         self._queue = ReceiptQueue(options, context)
         self._lacks_keys = False
+        self._partner_origin: tuple[str, str] | None = None
+        """Where the partner's last document or receipt came from."""
         self._large_body_lock = asyncio.Lock()
         size = int(options.max_body) + ROOM_FOR_LAYERS_BYTES
         self._limits = BodyLimits(size, float(endpoint.listener.settings.body_timeout))
@@ -80,10 +83,18 @@ class As2Receiver:
             connection_of(request).current_request = request
             entity = Entity(headers, await read_whole_body(request, self._limits))
         except RequestRefused as refused:
-            await self._login.report(credentials.address, Problem(refused.code, str(refused)))
+            await self._report(credentials.address, headers, Problem(refused.code, str(refused)))
             raise
         async with self._large_body_lock if len(entity.body) > LARGE_BODY_BYTES else nullcontext():
             return await self._answer(entity, credentials.address, accept)
+
+    async def _report(
+        self, address: str, headers: Mapping[str, str], refusal: Problem, *, is_signed: bool = False
+    ) -> None:
+        """Reports a refusal, which is the partner's by its signature or by its origin. Raises RequestRefused."""
+        origin = _find_origin(address, headers)
+        is_partner = is_signed or (origin is not None and origin == self._partner_origin)
+        await self._login.report(address, refusal, is_partner=is_partner)
 
     async def _answer(self, entity: Entity, address: str, accept: Accept) -> web.Response:
         """Verifies a message or a receipt from this address, stores it, and returns the response."""
@@ -93,11 +104,15 @@ class As2Receiver:
         try:
             opened = await self._context.thread(layers.open_layers, entity, keyring, self._limits.size)
             if opened.document.media_type == mdn.REPORT_TYPE:
-                return await self._take_receipt(opened, headers)
+                return await self._take_receipt(opened, headers, address)
             body = await self._context.thread(self._read_document, opened)
         except Unreadable as error:
-            await self._login.report(address, Problem("A324", f"an AS2 message is refused: {error}"))
+            # The partner signs a receipt for anybody who sends it a message, so only a document proves the sender.
+            is_signed = opened is not None and opened.document.media_type != mdn.REPORT_TYPE
+            refusal = Problem("A324", f"an AS2 message is refused: {error}")
+            await self._report(address, headers, refusal, is_signed=is_signed)
             return await self._refuse(headers, keyring, *self._describe_refusal(opened, error))
+        self._partner_origin = _find_origin(address, headers)
         [accepted] = await accept.many([self._incoming(body, opened.document, headers, address)])
         if isinstance(accepted, Exception):
             raise accepted
@@ -201,7 +216,7 @@ class As2Receiver:
         addresses = mdn.address_headers(self._options, mdn.new_receipt_id(), self._context.clock.now())
         return Entity({**addresses, "Subject": "AS2 receipt", **entity.headers}, entity.body)
 
-    async def _take_receipt(self, opened: Opened, headers: Mapping[str, str]) -> web.Response:
+    async def _take_receipt(self, opened: Opened, headers: Mapping[str, str], address: str) -> web.Response:
         """Records the partner's late receipt for a document that a target has sent.
 
         Raises Unreadable, RequestRefused and Busy.
@@ -215,6 +230,7 @@ class As2Receiver:
             unknown = one_line(receipt.message_id, 200)
             self._context.logger("as2").warning("%s: a receipt for the unknown message %s", self._context.name, unknown)
             raise RequestRefused("A316", "the receipt is for no message that waits for one")
+        self._partner_origin = _find_origin(address, headers)
         uid = receipt.message_id.partition(".")[0]
         await self._keep(uid, f"receipt-{receipt.message_id.rpartition('.')[0]}", opened.signed, _addresses(headers))
         return web.Response()
@@ -226,6 +242,18 @@ class As2Receiver:
             await self._context.keep_evidence(uid, name, evidence, of=of or signed.content)
         except DeliveryError as error:
             raise Busy("the evidence cannot be stored now") from error
+
+
+def _find_origin(address: str, headers: Mapping[str, str]) -> tuple[str, str] | None:
+    """Returns the address of a request's connection, and the public address of its sender.
+
+    Returns None without a public one, because all callers may have the address of a proxy.
+    """
+    sender = headers.get("x-forwarded-for", address).rpartition(",")[2].strip()
+    try:
+        return (address, sender) if ip_address(sender).is_global else None
+    except ValueError:
+        return None
 
 
 def _addresses(headers: Mapping[str, str]) -> dict[str, str]:

@@ -10,7 +10,7 @@ from support.table_bus import open_table_bus
 
 from esb.admin.changes.trial_components import open_components
 from esb.admin.control_bus import create_control_bus
-from esb.admin.monitoring.source_problems import REFUSAL_SHOWN_S, list_refused_partners
+from esb.admin.monitoring.source_problems import REFUSAL_SHOWN_S, list_refused_partners, list_refused_strangers
 from esb.errors import Problem
 
 AS2 = """
@@ -57,11 +57,12 @@ async def test_a_missing_certificate_is_one_error_at_its_cell(tmp_path):
     assert problem.message.startswith('certificate: "certificates/bolt.pem" cannot be read')
 
 
-async def test_a_refused_caller_is_a_problem_of_a_row_for_a_day_and_none_of_a_shared_source(tmp_path):
+async def test_a_refused_caller_is_shown_for_a_row_for_a_day_and_not_for_a_shared_source(tmp_path):
     async with open_partners(tmp_path) as tables:
         control = create_control_bus(tables.bus)
         for source in ("route.acme", "route.invoices"):
             await tables.bus.services.report_login(source, "127.0.0.1", Problem("A312", "wrong signature"), None)
-        assert [item["component"] for item in list_refused_partners(control)] == ["route.acme"]
-        tables.harness.clock.advance(REFUSAL_SHOWN_S + 1)
+        assert [item["component"] for item in list_refused_strangers(control)] == ["route.acme"]
         assert list_refused_partners(control) == []
+        tables.harness.clock.advance(REFUSAL_SHOWN_S + 1)
+        assert list_refused_strangers(control) == []

@@ -44,10 +44,12 @@ class Login:
         except TooManyRefusals as error:
             raise _too_many_refusals(error) from error
 
-    async def report(self, address: str, refusal: Problem | None, user: str | None = None) -> None:
+    async def report(
+        self, address: str, refusal: Problem | None, user: str | None = None, *, is_partner: bool = False
+    ) -> None:
         """Reports a login that the source has checked itself. Raises RequestRefused after too many refusals."""
         try:
-            await self._context.report_login(address, refusal, user)
+            await self._context.report_login(address, refusal, user, is_partner=is_partner)
         except TooManyRefusals as error:
             raise _too_many_refusals(error) from error
 
