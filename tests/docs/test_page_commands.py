@@ -101,14 +101,14 @@ def test_the_page_of_openpgp(reader: Reader) -> None:
 
 def test_the_page_of_as2(reader: Reader) -> None:
     walk(DOCS / "reference" / "adapters" / "as2.md", reader, {})
-    shutil.copy(reader.folder / "mill.pem", reader.folder / "certificates" / "bolt.pem")
+    shutil.copy(DOCS.parent / "examples/partners/certificates/bolt.pem", reader.folder / "certificates")
     checked = reader.terminal.type("esb check")
     assert checked.text.strip().endswith("no errors"), checked.text
 
 
 def test_the_page_of_partners(reader: Reader) -> None:
     def with_a_partner() -> None:
-        shutil.copy(reader.folder / "mill.pem", reader.folder / "certificates" / "bolt.pem")
+        shutil.copy(DOCS.parent / "examples/partners/certificates/bolt.pem", reader.folder / "certificates")
 
     walk(DOCS / "tasks" / "partners.md", reader, {2: with_a_partner})
 

@@ -45,7 +45,7 @@ def read_certificate_ends(control: ControlBus, adapters: Iterable[ComponentSpec]
 
 
 def describe_peer_certificates(services: BusServices, row: str) -> list[str]:
-    """Returns the subject, fingerprint and end of each certificate that a row trusts. It reads files, but no secret.
+    """Returns the subject, fingerprint and end of each certificate that a row trusts. It needs no secret.
 
     The `check_files` of a shipped adapter with certificates returns those of its peer.
     """

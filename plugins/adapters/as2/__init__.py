@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from esb_plugins.adapters.as2.endpoint import answer_closed, remove_partner
-from esb_plugins.adapters.as2.keyring import list_ends, read_certificates
+from esb_plugins.adapters.as2.keyring import check_certificates, list_ends
 from esb_plugins.adapters.as2.options import As2Options, As2Source, As2Target, check_source, check_target
 from esb_plugins.adapters.as2.receipt_address import find_receipt_url
 from esb_plugins.adapters.http.target import probe as probe_http
@@ -47,7 +47,7 @@ async def probe(options: As2Target, context: Context) -> str:
 
 def _check_target_files(options: As2Target, context: Context) -> object:
     find_receipt_url(options, context)
-    return read_certificates(options, context)
+    return check_certificates(options, context)
 
 
 def _calls(options: As2Options, context: Context) -> list[Remote]:
@@ -112,7 +112,7 @@ SOURCE: Final = Component(
     trusted=True,
     traits=lambda options: ["callers", "guarded", "evidence"],
     check=check_source,
-    check_files=read_certificates,
+    check_files=check_certificates,
     certificate_ends=list_ends,
     private_keys=("key",),
     exclusive_names=lambda options: [f"AS2 from {options.them} to {options.us} on listener {options.listener}"],

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from base64 import b64decode
+from contextlib import suppress
 from functools import lru_cache
 from typing import NamedTuple
 
@@ -13,7 +14,7 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key
 from esb_plugins.adapters.as2.options import As2Options
 from msgspec import Struct
 
-from esb import Context, OptionError
+from esb import Context, OptionError, SecretMissing
 
 _PEM_START = b"-----BEGIN"
 
@@ -36,10 +37,26 @@ class Keyring(Struct, frozen=True):
 def read_keyring(options: As2Options, context: Context) -> Keyring:
     """Reads the current keys. Raises OptionError, and SecretMissing."""
     ours = [_read_identity(context.secret(reference)) for reference in options.keys]
-    theirs = read_certificates(options, context)
-    if options.them != options.us and any(identity.certificate in theirs for identity in ours):
-        raise OptionError("certificate", "the partner's certificate is our own", f"ask {options.them} for its own")
+    theirs = _read_certificates(options, context)
+    _refuse_own_certificate(options, ours, theirs)
     return Keyring(ours, theirs, options.legacy)
+
+
+def check_certificates(options: As2Options, context: Context) -> list[x509.Certificate]:
+    """Returns the partner's certificates. Raises OptionError, also for one of ours if our keys can be read here."""
+    theirs = _read_certificates(options, context)
+    ours = []
+    for reference in options.keys:
+        with suppress(SecretMissing, OptionError):  # `esb check` also runs on machines without the secrets
+            ours.append(_read_identity(context.secret(reference)))
+    _refuse_own_certificate(options, ours, theirs)
+    return theirs
+
+
+def _refuse_own_certificate(options: As2Options, ours: list[Identity], theirs: list[x509.Certificate]) -> None:
+    if options.them != options.us and any(identity.certificate in theirs for identity in ours):
+        hint = f"ask {options.them} for its own certificate, and name that one here"
+        raise OptionError("certificate", "the partner's certificate is our own", hint)
 
 
 @lru_cache(maxsize=16)  # checking a private key is slow, and all partners have the same
@@ -56,7 +73,7 @@ def _read_identity(pem: str) -> Identity:
     return Identity(own[0], key)
 
 
-def read_certificates(options: As2Options, context: Context) -> list[x509.Certificate]:
+def _read_certificates(options: As2Options, context: Context) -> list[x509.Certificate]:
     """Reads the partner's certificates, each from a file or from its own text. Raises OptionError."""
     certificates = []
     for text in options.certificates:

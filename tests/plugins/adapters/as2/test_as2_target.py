@@ -123,6 +123,7 @@ async def test_a_late_receipt_that_never_comes_is_overdue_and_a_refused_request_
         ('http = "127.0.0.1', 'http = "0.0.0.0', "write the URL at which the partner reaches you"),
         ('from = { connection = "bolt" }', 'from = { memory = "x" }', "no source as2 takes the receipts of BOLT"),
         ("certificates/bolt.pem", "certificates/none.pem", "cannot be read"),
+        ("certificates/bolt.pem", "certificates/mill.pem", "ask BOLT for its own"),
         ("certificates/bolt.pem", "MIIDazCC", "is no certificate"),
         ("certificates/bolt.pem", "certificates/bolt.p7b", "openssl pkcs7"),
         ('key = "secret:as2"', 'key = "secrets/as2"', "the key must be a secret"),
@@ -139,6 +140,13 @@ def test_the_check_names_a_setting_that_cannot_work(tmp_path, old, new, words):
     wrong = check()
     assert wrong.exit_code != 0
     assert words in wrong.output
+
+
+def test_the_check_needs_no_key(tmp_path):
+    bus = As2Bus(tmp_path)
+    bus.configure(partner_text("BOLT", "http://as2.bolt.example/as2"))
+    (tmp_path / "secrets/as2").unlink()
+    assert CliRunner().invoke(esb, ["check", "-f", str(bus.table)]).exit_code == 0
 
 
 async def test_a_key_in_a_pfx_file_is_reported_with_its_cure_and_without_a_traceback(caplog):
