@@ -227,9 +227,9 @@ class As2Receiver:
         except DeliveryError as error:
             raise Busy("receipts cannot be recorded now") from error
         if not is_known:
-            unknown = one_line(receipt.message_id, 200)
-            self._context.logger("as2").warning("%s: a receipt for the unknown message %s", self._context.name, unknown)
-            raise RequestRefused("A316", "the receipt is for no message that waits for one")
+            refusal = "the receipt is for no message that waits for one"
+            await self._report(address, headers, Problem("A316", f"{refusal}: {one_line(receipt.message_id, 200)}"))
+            raise RequestRefused("A316", refusal)
         self._partner_origin = _find_origin(address, headers)
         uid = receipt.message_id.partition(".")[0]
         await self._keep(uid, f"receipt-{receipt.message_id.rpartition('.')[0]}", opened.signed, _addresses(headers))

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import pytest
+from esb_plugins.adapters.as2 import mdn
 from support.as2_bus import certificate_of
-from support.as2_partner import as2_partner, document, secured, signed
+from support.as2_partner import as2_partner, document, receipt, secured, signed
 
 from esb.admin.changes.target_probe import probe_target
 from esb.admin.monitoring.health import list_information, list_problems, read_readiness
@@ -64,6 +66,30 @@ async def test_a_refused_document_with_the_partners_signature_is_a_problem():
     async with as2_partner() as partner:
         await partner.post(signed(document()))
         assert "not encrypted" in (await reasons(partner))["route.from_bolt"]
+
+
+BAD_RECEIPTS = {
+    "unexpected-processing-error": {"disposition": mdn.NOT_PROCESSED},
+    "lacks the MIC": {"edit": lambda text: text.replace(b"MIC: ", b"MIC: AAAA")},
+    "the signature": {"signer": "NEXT"},
+    "it is not signed": {"signer": ""},
+    "no message that waits": {"edit": lambda text: text.replace(b"Message-ID: <", b"Message-ID: <x")},
+}
+
+
+@pytest.mark.parametrize("is_known", [False, True], ids=["unknown address", "known address"])
+@pytest.mark.parametrize("words", BAD_RECEIPTS)
+async def test_each_bad_late_receipt_is_in_the_status_at_once(words, is_known):
+    async with as2_partner('mdn = "async"') as partner:
+        partner.respond = lambda request, opened: None
+        if is_known:
+            await partner.send(secured(), x_forwarded_for=PARTNERS_ADDRESS)
+        await partner.deliver()
+        bad = receipt(*partner.requests[0], **BAD_RECEIPTS[words])
+        await partner.post(bad, disposition_notification_to=None, x_forwarded_for=PARTNERS_ADDRESS)
+        refuses_document = words in ("unexpected-processing-error", "lacks the MIC")
+        shown = await reasons(partner) if is_known or refuses_document else await notes(partner)
+        assert [words in reason for reason in shown.values()] == [True]
 
 
 async def test_the_probe_of_an_approval_refuses_our_own_certificate_as_the_partners():
