@@ -68,9 +68,12 @@ def _describe(certificate: Certificate) -> str:
 
 
 async def list_certificates(control: ControlBus, request: ConnectionRequest) -> CertificateList:
-    """The certificates of the sources and targets that use a connection. Raises UnknownName."""
+    """The certificates of the sources and targets that use a connection, or that a row makes. Raises UnknownName."""
     config = control.config
-    connection = config.connections[check_name("connection", request["connection"], config.connections)]
-    adapters = [spec for spec in config.adapters if spec.place in connection.uses]
+    name = check_name("connection", request["connection"], {*config.connections, *config.rows})
+    if name in config.connections:
+        adapters = [spec for spec in config.adapters if spec.place in config.connections[name].uses]
+    else:
+        adapters = [spec for spec in config.adapters if spec.place[1] == name]
     ends = await asyncio.to_thread(read_certificate_ends, control, adapters)
     return {"certificates": [{"name": name, "ends": format_time(end)} for name, end in ends.items()]}

@@ -32,6 +32,8 @@ class ConnectionStatus(TypedDict):
     """A `[notify.NAME]` uses it."""
     is_row: NotRequired[bool]
     """A row of a lookup makes it, and perhaps a route and a target with its name."""
+    is_only_row: NotRequired[bool]
+    """It is a row whose template makes no connection. It has no `parts`, and cannot be paused or probed."""
     paused: NotRequired[str]
     paused_until: NotRequired[Latest[str | None]]
     last_success: NotRequired[Latest[str | None]]
@@ -68,14 +70,14 @@ def list_pools(bus: Bus | None) -> list[PoolStatus]:
 
 
 async def read_connection_states(control: ControlBus) -> list[ConnectionStatus]:
-    """All connections, each with its pause and its last success."""
-    connections = [item.copy() for item in await read_connections(control)]
+    """All connections and the rows without one, each with its pause and its last success."""
+    connections = [item.copy() for item in await _read_with_rows(control)]
     if not connections:
         return []
     pauses = {item.name: item for item in await control.query(read_pauses) if item.scope == "connection"}
     successes = _list_successes(control)
     for item in connections:
-        parts = set(item["parts"])
+        parts = parts_of_row(item["name"]) if item.get("is_only_row") else set(item["parts"])
         item["last_success"] = max((at for part, at in successes if part in parts), default=None)
         item["paused"] = ""
         item["paused_until"] = None
@@ -84,6 +86,11 @@ async def read_connection_states(control: ControlBus) -> list[ConnectionStatus]:
             item["paused"] = pause.reason
             item["paused_until"] = None if pause.until is None else format_time(pause.until)
     return connections
+
+
+def parts_of_row(name: str) -> set[str]:
+    """The components that a row may make."""
+    return {f"route.{name}", f"target.{name}"}
 
 
 def _list_successes(control: ControlBus) -> list[tuple[str, str]]:
@@ -99,8 +106,12 @@ def _list_successes(control: ControlBus) -> list[tuple[str, str]]:
 
 async def read_connections(control: ControlBus) -> list[ConnectionStatus]:
     """Describes all `[connection.NAME]` sections for the status, also unused ones."""
+    return [item for item in await _read_with_rows(control) if not item.get("is_only_row")]
+
+
+async def _read_with_rows(control: ControlBus) -> list[ConnectionStatus]:
     config = control.config
-    if not config.connections:
+    if not config.connections and not config.rows:
         return []
     return await control.remember("named connections", lambda: asyncio.to_thread(_describe_connections, config))
 
@@ -127,7 +138,7 @@ def _describe_connections(config: Config) -> list[ConnectionStatus]:
         config.names.stored("route", name): {("route", name), *used_places(written, route)}
         for name, route in written.routes.items()
     }
-    return [
+    connections: list[ConnectionStatus] = [
         {
             "name": name,
             "kind": spec.adapter,
@@ -139,3 +150,17 @@ def _describe_connections(config: Config) -> list[ConnectionStatus]:
         }
         for name, spec in config.connections.items()
     ]
+    rows: list[ConnectionStatus] = [
+        {
+            "name": name,
+            "kind": row.template,
+            "about": f"a row of {row.lookup}",
+            "parts": [],
+            "routes": [route for route, places in used.items() if {("route", name), ("target", name)} & places],
+            "is_row": True,
+            "is_only_row": True,
+        }
+        for name, row in config.rows.items()
+        if name not in config.connections
+    ]
+    return connections + rows

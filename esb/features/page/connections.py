@@ -10,7 +10,7 @@ from aiohttp import web
 
 from esb.admin.monitoring.adapter_certificates import CertificateList, NamedCertificate
 from esb.admin.monitoring.bus_status import BusStatus
-from esb.admin.monitoring.connections import ConnectionStatus
+from esb.admin.monitoring.connections import ConnectionStatus, parts_of_row
 from esb.admin.request_parsing import check_name
 from esb.features.counters.acknowledgements import AwaitedJson, AwaitedList
 from esb.features.page.figures import State
@@ -33,7 +33,7 @@ async def list_connections(page_request: PageRequest, **shown: Any) -> web.Respo
     """
     overview = await read_overview(page_request)
     rows = []
-    for item in overview.status["named_connections"]:
+    for item in _list_with_parts(overview.status):
         state = _find_trouble(item, overview.problems) or _find_use(item, overview.status, page_request)
         rows.append((item, state))
     rows.sort(key=lambda row: row[1].rank)
@@ -44,11 +44,11 @@ async def list_connections(page_request: PageRequest, **shown: Any) -> web.Respo
 async def show_connection(page_request: PageRequest) -> web.Response:
     """Shows the traffic of one connection in both directions, its open acknowledgements and its certificates."""
     overview = await read_overview(page_request)
-    connections = {item["name"]: item for item in overview.status["named_connections"]}
+    connections = {item["name"]: item for item in _list_with_parts(overview.status)}
     connection = connections[check_name("connection", page_request.request.match_info["name"], connections)]
     parts = set(connection["parts"])
     if connection.get("is_row"):  # its parts may be off, and its route may listen for the partner's requests
-        parts |= {f"route.{connection['name']}", f"target.{connection['name']}"}
+        parts |= parts_of_row(connection["name"])
     route_names = {row.name for row in overview.routes}
     readers = {route_of_source(part, route_names) for part in parts if part.startswith("route.")}
     targets = [row for row in overview.targets if f"target.{row.name}" in parts]
@@ -64,6 +64,14 @@ async def show_connection(page_request: PageRequest) -> web.Response:
         acks=[item for row in targets for item in await _read_acks(page_request, row.name)],
         certificates=await _read_certificates(page_request, connection["name"]),
     )
+
+
+def _list_with_parts(status: BusStatus) -> list[ConnectionStatus]:
+    """Lists the connections. A row without one gets its route and target as parts, which then give its state."""
+    return [
+        {**item, "parts": sorted(parts_of_row(item["name"]))} if item.get("is_only_row") else item
+        for item in status["named_connections"]
+    ]
 
 
 async def _read_acks(page_request: PageRequest, target: str) -> list[AwaitedJson]:

@@ -54,3 +54,35 @@ async def test_the_page_of_a_row_has_its_route_and_target_also_if_they_are_off_o
         page = await bus.text("/ui/connections/bolt")
     assert 'id="route-bolt"' in page
     assert 'id="target-bolt"' in page
+
+
+WITHOUT_CONNECTION = """[lookup.partners]
+csv = "partners.csv"
+key = "name"
+templates = ["as2"]
+[template.as2.target]
+as2 = "https://as2.example.org/"
+us = "MILL"
+them = "${them}"
+key = "secret:as2"
+certificate = "certificates/${name}.pem"
+[template.as2.route]
+from = { memory = "${name}" }
+to = ["${name}"]
+"""
+
+
+async def test_a_row_without_a_connection_has_a_page_that_offers_no_action_on_one(tmp_path):
+    files = {**key_files(), "lookups/partners.csv": b"name,template,them\nbolt,as2,BOLT\nnext,as2,NEXT\n"}
+    async with open_page_bus(tmp_path, HEAD.format(port=1) + WITHOUT_CONNECTION, files) as bus:
+        await bus.harness.send("bolt", b"an invoice")
+        await bus.harness.settled()
+        listed = await bus.text("/ui/connections?pause=bolt")
+        page = await bus.text("/ui/connections/bolt")
+    assert 'href="/ui/connections/bolt"' in listed
+    for wanted in ('id="route-bolt"', 'id="target-bolt"', "1 of BOLT"):
+        assert wanted in page
+    for other in ("NEXT", 'id="target-next"', "not used since", "connections?pause="):
+        assert other not in page
+    for action in ("/probe", "/pause", "#control"):
+        assert action not in listed
