@@ -39,6 +39,9 @@ BATCH_POLL_S = 0.005
 READ_RETRY_S = 1.0
 """Seconds before a failed read of the store is repeated."""
 
+STALL_S = 5.0
+"""Seconds without an outcome after which more rows of a shared target go to the broker, which may have lost some."""
+
 _target_of = attrgetter("target")
 
 
@@ -174,6 +177,21 @@ class PrefetchWindow:
             self._is_too_slow = not self._half_empty.is_set()
         return not self._is_too_slow
 
+    async def wait_for_demand(self, least: int) -> int:
+        """Waits until the broker needs more rows, and returns how many. It gets `least` more than two rounds take.
+
+        No row passes another at the broker, so the backlog of a shared target must wait here.
+        """
+        while self.shares.is_shared and not self._parts:
+            taken = len(self._sizes) - len(self._ready.rows)
+            demand = least + 2 * self.shares.rows_per_round - taken
+            if demand > 0:
+                return demand
+            has_progress = await self.shares.wait_for_end(STALL_S)
+            if not has_progress:
+                return least
+        return self._max_rows
+
     def enqueue(self, rows: Iterable[StoredDelivery]) -> None:
         """Adds as many rows as there is room for. The others wait in the store."""
         if self._more_in_store:
@@ -296,7 +314,7 @@ class PrefetchWindow:
             self._half_empty.set()
         if self._more_in_store and len(self._ready.rows) < half:
             self._changed.set()
-        if self._ready.rows and self.shares.is_shared:
+        if self.shares.is_shared:
             self.shares.count_ended(len(rows))
             if self._needs_round:
                 self._changed.set()

@@ -6,13 +6,14 @@ to the front of its queue, a *round* at a time. Of an order key only the first r
 
 from __future__ import annotations
 
+import asyncio
 import sqlite3
 import sys
 from collections.abc import Callable, Container, Mapping, Sequence
 from itertools import batched, chain, zip_longest
 from typing import Final
 
-from esb.clock import Clock
+from esb.clock import Clock, wait_for_event
 from esb.engine.store.outbox.engine_queries import read_due_numbers, read_origins
 from esb.engine.store.store import Store
 from esb.groups import group_pairs
@@ -45,6 +46,8 @@ class QueueShares:
         """The share of each row that was due at the last round."""
         self._began_at = 0.0
         self._ended_rows = 0
+        self._rows_per_round = 0
+        self._has_ended = asyncio.Event()
         self._must_go_first: Container[int] = ()
         """A round with one row of each share. A new round before its end would never let the last shares send."""
 
@@ -59,6 +62,18 @@ class QueueShares:
     def count_ended(self, count: int) -> None:
         """Counts rows that the target has finished with. Its speed decides the size of a round."""
         self._ended_rows += count
+        self._has_ended.set()
+
+    async def wait_for_end(self, seconds: float) -> bool:
+        """Waits until the target has finished with another row. Returns False if that takes longer."""
+        self._has_ended.clear()
+        return await wait_for_event(self._has_ended, seconds)
+
+    @property
+    def rows_per_round(self) -> int:
+        """The rows that the target has lately finished with in the time of a round; 0 without a recent round."""
+        is_recent = self._clock.now() < self._began_at + 4 * self._round_s
+        return self._rows_per_round if is_recent else 0
 
     def needs_round(self, first: int) -> bool:
         """Whether it is time for a round, while this row is the first in the queue."""
@@ -71,7 +86,7 @@ class QueueShares:
         The rows that are `queued` in memory take their turn too, because some of them may not be in the store.
         """
         now = self._clock.now()
-        expected_rows = int(self._ended_rows * self._round_s / (now - self._began_at))
+        self._rows_per_round = int(self._ended_rows * self._round_s / (now - self._began_at))
         self._began_at = now
         self._ended_rows = 0
         self._must_go_first = ()
@@ -79,7 +94,7 @@ class QueueShares:
         shares = group_pairs((share, number) for number, share in self._shares.items() if number not in taken)
         if len(shares) < 2:
             return []
-        count = max(min(expected_rows, MAX_ROUND_ROWS) // len(shares), 1)
+        count = max(min(self._rows_per_round, MAX_ROUND_ROWS) // len(shares), 1)
         shortest_first = sorted(shares.values(), key=len)[: MAX_ROUND_ROWS - 1]
         chosen = interleave([*shortest_first, queued], count)
         if count == 1:

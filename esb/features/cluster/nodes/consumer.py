@@ -87,11 +87,14 @@ class DeliveryConsumer:
         self._key_order = KeyOrder(self._make_ready)
         self._local_count = self._unpacking_count = 0
         self._recorded_begins: Callable[[], int] = int
+        self._concurrency = 1
         self._prefetch = 0
         self._consumed: set[str] = set()
         self._is_stopping = self._is_draining = False
 
-    def attach_lane(self, flow_control: FlowControl, *, skips_stuck: bool, recorded_begins: Callable[[], int]) -> None:
+    def attach_lane(
+        self, flow_control: FlowControl, *, skips_stuck: bool, recorded_begins: Callable[[], int], concurrency: int
+    ) -> None:
         """Sets the flow control of the lane: while an operator has paused the target, its queues are not consumed.
 
         With `skips_stuck` the next delivery of an order key may pass one that is parked or dead. `recorded_begins`
@@ -101,6 +104,7 @@ class DeliveryConsumer:
         self._flow_control = flow_control
         self._skips_stuck = skips_stuck
         self._recorded_begins = recorded_begins
+        self._concurrency = concurrency
 
     # DeliveryQueue (see delivery/lane_context.py)
 
@@ -178,7 +182,11 @@ class DeliveryConsumer:
     def _prefetch_count(self) -> int:
         """The number of frames of one queue to receive at once."""
         count = self._recorded_begins()
-        return max(1, count // len(self.queues)) if count else PREFETCH_FRAMES
+        if count:
+            return max(1, count // len(self.queues))
+        if self._window.shares.is_shared:  # each worker may keep a frame for a host that hangs
+            return self._concurrency + PREFETCH_FRAMES
+        return PREFETCH_FRAMES
 
     def _consume(self) -> None:
         self._prefetch = self._prefetch_count()

@@ -310,6 +310,7 @@ class GroupNode:
             lane.flow,
             skips_stuck=lane.spec.when_stuck == "skip",
             recorded_begins=lane.outcomes.failures.policy.recorded_begins,
+            concurrency=lane.spec.concurrency,
         )
         self._queue_drain.attach(consumer)
         link = LaneLink(
@@ -318,6 +319,8 @@ class GroupNode:
             consumer.add_local,
             self._batch_collector(lane),
             lane.outcomes.failures.policy.needs_begin_record,
+            keeps_order=lane.spec.keeps_order,
+            count_workers=partial(self._count_workers, lane.spec.concurrency),
         )
         if lane.spec.off is not None:
             self._stop_publisher(lane.name)
@@ -335,6 +338,9 @@ class GroupNode:
                 self._local_deliveries,
                 MAX_ANSWER_BYTES if is_owner_target(lane.name) else MAX_FRAME_BYTES,
             )
+
+    def _count_workers(self, concurrency: int) -> int:
+        return concurrency * (len(self.membership.member_list.members) + 1)
 
     def _batch_collector(self, lane: Lane) -> BatchCollector | None:
         """The collector for a target that takes batches, limited to what one frame holds."""

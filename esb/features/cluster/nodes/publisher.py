@@ -94,6 +94,9 @@ class LaneLink(Struct, frozen=True):
     deliver_locally: Callable[[StoredDelivery], None]
     collector: BatchCollector | None
     needs_begin_record: Callable[[StoredDelivery], bool]
+    keeps_order: bool
+    count_workers: Callable[[], int]
+    """Returns the workers of the target on all nodes together."""
 
 
 class Publisher:
@@ -159,9 +162,7 @@ class Publisher:
                 await asyncio.sleep(CONNECT_POLL_S)
 
     async def _publish_next(self) -> None:
-        rows = (
-            self._take_similar(await self._window.next()) if self._lane.collector is None else await self._take_batch()
-        )
+        rows = await self._take_similar() if self._lane.collector is None else await self._take_batch()
         if self._lane.flow_control.is_paused or not self._broker.connected:
             self._requeue(rows)
             return
@@ -207,13 +208,18 @@ class Publisher:
                 row.batch = batch
         return rows
 
-    def _take_similar(self, first: StoredDelivery) -> Sequence[StoredDelivery]:
-        """Takes further due deliveries to publish with the first one: a few if they must not be sent twice, otherwise
-        as many as a frame holds.
+    async def _take_similar(self) -> Sequence[StoredDelivery]:
+        """Takes due deliveries to publish together: a few if they must not be sent twice, otherwise as many as a frame
+        holds and the target needs.
         """
+        demand = MAX_FRAME_DELIVERIES
+        if not self._lane.keeps_order:  # the followers of a few keys would use up the demand
+            demand = await self._window.wait_for_demand(least=2 * self._lane.count_workers())
+        first = await self._window.next()
         rows = [first]
         needs_begin_record = self._lane.needs_begin_record(first)
-        while len(rows) < (MAX_SINGLE_FRAMES if needs_begin_record else MAX_FRAME_DELIVERIES):
+        most = MAX_SINGLE_FRAMES if needs_begin_record else MAX_FRAME_DELIVERIES
+        while len(rows) < min(most, demand):
             row = self._window.next_ready()
             if row is None:
                 break

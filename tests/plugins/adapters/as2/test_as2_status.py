@@ -13,7 +13,6 @@ from esb.admin.store import message_queries
 from esb.admin.store.route_figures import AcceptedCounter
 from esb.engine.store.outbox.accounting import check_accounting_now
 
-
 PARTNERS_ADDRESS = "93.184.216.34"
 """It is only named in a header, as a proxy would do."""
 
