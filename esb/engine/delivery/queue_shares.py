@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import sqlite3
 import sys
-from collections.abc import Callable, Container, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from itertools import batched, chain, zip_longest
 from typing import Final
 
@@ -27,10 +27,14 @@ ORIGINS_PER_READ: Final = 5000
 """Other targets use the store between two reads."""
 
 
+def take_turns(queues: Iterable[Sequence[int]]) -> Iterator[int]:
+    """Yields the first row of each queue, then the second one of each, and so on."""
+    return (number for number in chain.from_iterable(zip_longest(*queues)) if number is not None)
+
+
 def interleave(queues: Sequence[Sequence[int]], count: int) -> list[int]:
     """Takes the first `count` rows of each queue in turns. A row that is in two queues is taken once."""
-    turns = zip_longest(*(queue[:count] for queue in queues))
-    return [number for number in dict.fromkeys(chain.from_iterable(turns)) if number is not None]
+    return list(dict.fromkeys(take_turns(queue[:count] for queue in queues)))
 
 
 class QueueShares:

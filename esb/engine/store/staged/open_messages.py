@@ -28,12 +28,18 @@ CASE m.stage WHEN '{PLAN_AGAIN}' THEN '' ELSE {inherited.CONFIG_HASH} END AS con
 m.parts, p.uid AS parent_uid, m.part, m.last, m.trace, b.sha256, m.edited""")
 _JOINS = "LEFT JOIN body b ON b.id = coalesce(m.edited, m.body) LEFT JOIN message p ON p.id = m.parent"
 _PLANNED = f"SELECT {_TO_PLAN} FROM message m {_JOINS}"
-_ACTIVE = f"""SELECT {_TO_PLAN} FROM message m INDEXED BY message_active {_JOINS}
-WHERE m.stage <> '' AND m.{IS_NOT_IN_TURN}"""
+_ACTIVE = f"SELECT {_TO_PLAN} FROM message m INDEXED BY message_active {_JOINS}"
 """The index lacks the messages that wait for their turn: they may be very many."""
-_OPEN = f"""{_ACTIVE} AND m.stage <> 'key'
-AND NOT {is_at_step("m.stage", "fold", "fold-here", "parts", "remote")} AND m.id > ? ORDER BY m.id LIMIT ?"""
-_STAGED = f"{_ACTIVE} AND m.stage GLOB ? AND m.id > ? ORDER BY m.id LIMIT ?"
+_IS_ACTIVE = f"m.stage <> '' AND m.{IS_NOT_IN_TURN}"
+_IS_OPEN = f"""{_IS_ACTIVE} AND m.stage <> 'key'
+AND NOT {is_at_step("m.stage", "fold", "fold-here", "parts", "remote")}"""
+_OPEN = f"{_ACTIVE} WHERE {_IS_OPEN} AND m.id > ? ORDER BY m.id LIMIT ?"
+_OPEN_AMONG = f"""SELECT {_TO_PLAN} FROM json_each(?) wanted CROSS JOIN message m ON m.id = wanted.value {_JOINS}
+WHERE {_IS_OPEN} ORDER BY wanted.key"""
+_OPEN_ORIGINS = f"""SELECT m.id, m.route, coalesce(root.route, m.route) AS origin
+FROM message m INDEXED BY message_active LEFT JOIN message root ON root.id = m.root
+WHERE {_IS_OPEN} AND m.id > ? ORDER BY m.id LIMIT ?"""
+_STAGED = f"{_ACTIVE} WHERE {_IS_ACTIVE} AND m.stage GLOB ? AND m.id > ? ORDER BY m.id LIMIT ?"
 _BY_ROWS = f"{_PLANNED} WHERE m.id IN (SELECT value FROM json_each(?)) ORDER BY m.id DESC"
 _NEWEST = f"""SELECT id, route, accepted_at FROM message WHERE made = 'source'
 AND NOT ({IS_PROBE}) AND id > ? ORDER BY id DESC LIMIT ?"""
@@ -50,6 +56,18 @@ MAX_REJECTED_PARTS = 200_000
 def open_messages(db: sqlite3.Connection, limit: int, after: int, file: Callable[[str], BodyFile]) -> list[OpenMessage]:
     """Messages whose planning is not finished, in order. A released one is planned with the current configuration."""
     return _open_messages(db, _select_to_plan(db, _OPEN, after, limit), file)
+
+
+def open_messages_among(
+    db: sqlite3.Connection, rows: Sequence[int], file: Callable[[str], BodyFile]
+) -> list[OpenMessage]:
+    """The messages among these whose planning is not finished, in the given order."""
+    return _open_messages(db, _select_to_plan(db, _OPEN_AMONG, msgspec.json.encode(rows).decode()), file)
+
+
+def read_open_origins(db: sqlite3.Connection, limit: int, after: int) -> list[tuple[int, str, str]]:
+    """Returns the row and the route of each open message, and the route at which it entered the bus, in order."""
+    return db.execute(_OPEN_ORIGINS, (after, limit)).fetchall()
 
 
 def read_staged(

@@ -30,7 +30,12 @@ from esb.engine.store.staged import (
 )
 from esb.engine.store.staged.aggregates import AggregationCommit
 from esb.engine.store.staged.continuation import commit_progress, prepare_ahead
-from esb.engine.store.staged.open_messages import message_with_answers, open_messages, rejected_parts
+from esb.engine.store.staged.open_messages import (
+    message_with_answers,
+    open_messages,
+    open_messages_among,
+    rejected_parts,
+)
 from esb.engine.store.staged.part_keys import change_held
 from esb.engine.store.staged.stages import OpenMessage, SplitFile, StageProgress
 from esb.engine.store.writer import Writer
@@ -75,6 +80,10 @@ class StagedMessages:
     async def open_messages(self, limit: int, after: int = 0) -> list[OpenMessage]:
         """Messages whose planning is not finished, in order."""
         return await self._readers.read(open_messages, limit, after, self._files.file)
+
+    async def open_messages_among(self, rows: Sequence[int]) -> list[OpenMessage]:
+        """The messages among these whose planning is not finished, in the given order."""
+        return await self._readers.read(open_messages_among, rows, self._files.file)
 
     async def rejected_parts(self, uid: str, refused: Sequence[int] = ()) -> list[tuple[int | None, bytes, str]]:
         """Returns the line, the raw bytes and the reason of each quarantined or refused part of a message, in order."""

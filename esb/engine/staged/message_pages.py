@@ -1,0 +1,85 @@
+"""Reads the stored messages that wait for the splitter, a page at a time. Each reader returns a message once."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import cache
+from itertools import islice
+from typing import Final
+
+from esb.engine.delivery.queue_shares import ORIGINS_PER_READ, ROUND_S, take_turns
+from esb.engine.staged.stage_context import StageContext
+from esb.engine.store.staged.open_messages import read_open_origins
+from esb.engine.store.staged.stages import OpenMessage
+from esb.groups import group_pairs
+
+PAGE_MESSAGES: Final = 16
+"""Messages that are read from the store at a time."""
+ROUND_S_PER_MESSAGE: Final = 2e-5
+"""A round looks up the partner of each waiting message, so a long backlog gets fewer rounds."""
+
+
+class PagesInOrder:
+    """Reads the messages in the order of their arrival."""
+
+    def __init__(self, context: StageContext) -> None:
+        self._store = context.store
+        self._after = 0
+
+    async def read_next(self) -> list[OpenMessage]:
+        """Returns the next page, which is empty at the end. Raises StoreError."""
+        page = await self._store.staged.open_messages(PAGE_MESSAGES, self._after)
+        if page:
+            self._after = page[-1].row
+        return page
+
+
+class PagesInTurns:
+    """Lets partners take turns, so that the flood of one delays no other. Each *share* keeps its order.
+
+    A *round* arranges all waiting messages. The next round soon replaces it, so that new messages get their turn.
+    """
+
+    def __init__(self, context: StageContext) -> None:
+        self._context = context
+        self._round: Iterator[int] = iter(())
+        self._next_round_at = 0.0
+        self._returned: set[int] = set()
+
+    async def read_next(self) -> list[OpenMessage]:
+        """Returns the next page, which is empty at the end. Raises StoreError."""
+        if self._context.clock.now() >= self._next_round_at:
+            await self._begin_round()
+        while rows := list(islice(self._round, PAGE_MESSAGES)):
+            self._returned.update(rows)
+            if page := await self._context.store.staged.open_messages_among(rows):
+                return page
+        return []
+
+    async def _begin_round(self) -> None:
+        shares = await self._read_shares()
+        self._returned.intersection_update(shares)
+        queues = group_pairs((share, row) for row, share in shares.items() if row not in self._returned)
+        # The splitter begins anew after a slow message, so the first place must not always go to a flood.
+        shortest_first = sorted(queues.values(), key=len)
+        self._round = take_turns(shortest_first)
+        self._next_round_at = self._context.clock.now() + ROUND_S + ROUND_S_PER_MESSAGE * len(shares)
+
+    async def _read_shares(self) -> dict[int, str]:
+        """Returns the share of each waiting message, in the order of the rows."""
+        find_share = cache(self._find_share)
+        shares: dict[int, str] = {}
+        while True:
+            after = next(reversed(shares), 0)
+            origins = await self._context.store.read(read_open_origins, ORIGINS_PER_READ, after)
+            shares |= {row: find_share(route, origin) for row, route, origin in origins}
+            if len(origins) < ORIGINS_PER_READ:
+                return shares
+
+    def _find_share(self, route: str, origin: str) -> str:
+        """Returns the partner of a message, or its route if it has no partner or must keep its place (R14)."""
+        routes = [planner.route for planner in self._context.current_planners(route)]
+        if any(one.list_targets for one in routes):
+            return ""  # the lists for one target keep their order, also across routes
+        is_ordered = any(one.is_ordered for one in routes)
+        return origin if origin in self._context.store.backlog.partners and not is_ordered else route

@@ -1,0 +1,55 @@
+"""A flood of one partner does not delay the others at a split that they share."""
+
+from __future__ import annotations
+
+import pytest
+
+from esb.engine.delivery.queue_shares import ROUND_S
+from esb.engine.staged.message_pages import PAGE_MESSAGES
+from esb.plugin.sources import Incoming
+from esb.testing.harness import open_harness
+
+pytestmark = pytest.mark.slow
+
+FLOOD = 150
+ROWS = {"lookups/partners.csv": "name,template\nacme,plain\nbolt,plain\n"}
+HEAD = """esb = 2
+defaults = { owner = "it", safe_to_repeat = true }
+lookup.partners = { csv = "partners.csv", key = "name", templates = ["plain"] }
+"""
+STEPS = 'do = [{ read = "json" }, { split = "body" }, { write = "json" }]'
+SHARED_SPLIT = f"""{HEAD}template.plain.route = {{ from = {{ memory = "${{name}}" }}, to = ["route:orders"] }}
+route.orders = {{ from = {{ route = true }}, {STEPS}, to = ["erp"] }}
+target.erp.memory = "erp"
+"""
+OWN_SPLITS = f"""{HEAD}template.plain.route = {{ from = {{ memory = "${{name}}" }}, {STEPS}, to = ["erp"] }}
+target.erp.memory = "erp"
+"""
+ONE_ORDER = 'target.erp.order_by = "all"'
+SENT = [*(b'"acme %d"' % number for number in range(FLOOD)), b'"bolt"']
+
+
+async def deliver_behind_flood(text: str) -> list[bytes]:
+    """Sends a flood of one partner and then one document of another, and returns what the target has received."""
+    async with open_harness(text, files=ROWS) as bus:
+
+        async def pass_time() -> None:
+            bus.clock.advance(ROUND_S)
+
+        bus.targets["erp"].on_delivered = pass_time
+        for partner, bodies in (("acme", SENT[:-1]), ("bolt", SENT[-1:])):
+            acceptor = bus.bus.inbound.acceptor_for_bus(partner, partner)
+            await acceptor.many([Incoming(body=b"[%s]" % body) for body in bodies])
+        await bus.settled()
+        return [body.strip() for body in bus.targets["erp"].bodies]
+
+
+@pytest.mark.parametrize("text", [SHARED_SPLIT, OWN_SPLITS + ONE_ORDER], ids=["shared split", "own splits"])
+async def test_another_partner_passes_a_flood_that_waits_for_its_split(text: str) -> None:
+    received = await deliver_behind_flood(text)
+    assert sorted(received) == sorted(SENT)
+    assert received.index(b'"bolt"') < 5 * PAGE_MESSAGES
+
+
+async def test_a_shared_route_with_an_ordered_target_splits_in_the_order_of_arrival() -> None:
+    assert await deliver_behind_flood(SHARED_SPLIT + ONE_ORDER) == SENT
