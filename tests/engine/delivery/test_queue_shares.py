@@ -11,6 +11,9 @@ from support.waiting import until
 
 from esb.engine.delivery.outbox_relay import MAX_ROWS
 from esb.engine.delivery.queue_shares import interleave
+from esb.engine.store.encryption.sealing import run_sealed
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.sqlite.selects import select_value
 from esb.plugin.sources import Incoming
 from esb.testing.harness import Harness, open_harness
 
@@ -92,6 +95,16 @@ async def test_another_partner_passes_a_flood_and_each_keeps_its_order(name: str
         assert len(of("bolt", await deliver_slowly(bus, 12))) == 2
         assert of("acme", bus.targets["erp"].bodies) == documents("acme", flood)
         assert of("bolt", bus.targets["erp"].bodies) == documents("bolt", 2)
+
+
+async def test_a_row_that_cannot_be_decrypted_does_not_end_the_turns() -> None:
+    def damage(transaction: Transaction) -> None:
+        params = select_value(transaction.db, "SELECT hex(params) FROM delivery WHERE id = 40")
+        run_sealed(transaction.db, "UPDATE delivery SET params = ? WHERE id = 40", (bytes.fromhex(params)[:-1],))
+
+    async with flooded(SHARED["hosts, encrypted"], 50, others=2) as bus:
+        await bus.bus.store.write(damage)
+        assert len(of("bolt", await deliver_slowly(bus, 12))) == 2
 
 
 async def test_two_floods_both_go_on() -> None:

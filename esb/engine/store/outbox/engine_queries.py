@@ -20,6 +20,7 @@ from esb.engine.store.records import MessageStatus, SenderStatus, StoredDelivery
 from esb.engine.store.sqlite.selects import select_rows, select_value
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID
 from esb.engine.store.staged.step_requests import read_sender_answer
+from esb.errors import StoreCorrupt
 from esb.message.delivery_marks import ROWS_KEY
 from esb.plugin.remote_steps import ROUTE_PREFIX
 
@@ -87,7 +88,10 @@ def read_origins(
     for number, route, text in select_rows(db, "id, route, params", _ORIGINS, parameters):
         params = bytes.fromhex(text) or None
         if isinstance(db, SealingConnection):
-            params = open_cell(db.cipher, params)
+            try:
+                params = open_cell(db.cipher, params)
+            except StoreCorrupt:  # its attempt reports the damage
+                params = None
         yield number, route, read_params(params).values
 
 
