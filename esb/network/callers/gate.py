@@ -7,6 +7,7 @@ import logging
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Collection, Hashable
 from contextlib import asynccontextmanager
+from ipaddress import ip_address
 from typing import Final, NamedTuple
 from weakref import WeakValueDictionary
 
@@ -103,6 +104,8 @@ class Gate:
         self._delay_s = REFUSAL_DELAY_S if delays else 0.0
         self._slowdown = Slowdown(clock, self._delay_s)
         self._proven: dict[Hashable, None] = {}
+        self._last_origins: dict[str, tuple[str, str]] = {}
+        """For each source, where its last admitted request came from."""
         self._turns: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
         self._outages: dict[str, tuple[str, float]] = {}
         self._logged: dict[str, tuple[float, int]] = {}
@@ -134,13 +137,26 @@ class Gate:
                 raise ScopeMissing(caller.id, missing)
         except (Unauthorized, ScopeMissing, TooManyRefusals) as refusal:
             if not is_tentative:
+                self._note_wrong_login(component, credentials, refusal)
                 await self._refuse(component, credentials.address, refusal, was_tried=_asks_directory(auth))
             raise
         except Busy as error:
             if not is_tentative:
                 self.count_refusal(_route_of(component), error.code)
             raise
+        self._last_origins[component] = _origin_of(credentials)
         return caller
+
+    def _note_wrong_login(self, component: str, credentials: Credentials, refusal: EsbError) -> None:
+        """Records a wrong login as the partner's if it comes from the public address of the last admitted request."""
+        if not isinstance(refusal, Unauthorized) or isinstance(refusal, NoCredentials):
+            return
+        address, sender = _origin_of(credentials)
+        if (address, sender) == self._last_origins.get(component) and _is_public(sender):
+            self._record_for_partner(component, address, "A312", reason_of(refusal))
+
+    def _record_for_partner(self, component: str, address: str, code: str, reason: str) -> None:
+        self.partner_refusals[component] = RefusedCall(self._clock.now(), address, code, one_line(reason, 400))
 
     async def report_login(
         self, component: str, address: str, refusal: Problem | None, user: str | None, is_partner: bool = False
@@ -163,8 +179,7 @@ class Gate:
         if refusal is None:
             return
         if is_partner:
-            reason = one_line(refusal.message, 400)
-            self.partner_refusals[component] = RefusedCall(self._clock.now(), address, refusal.code, reason)
+            self._record_for_partner(component, address, refusal.code, refusal.message)
         await self._delay(component, address, refusal.code, refusal.message)
 
     async def _withhold_guesses(self, auth: Auth, credentials: Credentials) -> Caller:
@@ -291,3 +306,17 @@ def _route_of(component: str) -> str:
 
 def _asks_directory(auth: Auth) -> bool:
     return getattr(auth, "asks_directory", False)
+
+
+def _origin_of(credentials: Credentials) -> tuple[str, str]:
+    """Returns the address of a request's connection, and that of its sender, which a proxy may have added."""
+    senders = credentials.headers.get("x-forwarded-for", credentials.address)
+    return credentials.address, senders.rpartition(",")[2].strip()
+
+
+def _is_public(address: str) -> bool:
+    """Whether an address is public. A private one may be that of a proxy, which all callers have."""
+    try:
+        return ip_address(address).is_global
+    except ValueError:
+        return False

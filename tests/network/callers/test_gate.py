@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from base64 import b64encode
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -191,3 +192,18 @@ async def test_an_address_that_tries_many_names_at_a_directory_goes_on_only_with
         TooManyRefusals,
     ]
     assert await door.knock(basic("bob:right"), "10.0.0.2", auth=directory) == "ann"
+
+
+async def test_a_wrong_password_is_the_partners_only_from_the_public_address_of_its_last_login(door: Door) -> None:
+    async def log_in(password: str, forwarded_for: str) -> None:
+        headers = {"authorization": basic(f"shop:{password}"), "x-forwarded-for": forwarded_for}
+        with suppress(Unauthorized):
+            await door.gate.admit("route.shop", door.users, Credentials(headers=headers, address="10.0.0.1"), (), False)
+
+    await log_in("other", "10.0.0.2")
+    await log_in("wrong", "10.0.0.2")
+    await log_in("other", "93.184.216.34")
+    await log_in("wrong", "93.184.216.34, 93.184.216.35")
+    assert door.gate.partner_refusals == {}
+    await log_in("wrong", "93.184.216.34")
+    assert door.gate.partner_refusals["route.shop"].code == "A312"
