@@ -135,13 +135,13 @@ async def test_a_reload_starts_the_new_folder_and_stops_the_old_one(tmp_path: Pa
     for name in ("one", "two"):
         (tmp_path / name).mkdir()
     async with live(tmp_path, text) as running_bus:
-        (tmp_path / "one" / "1.txt").write_text("1")
+        (tmp_path / "one" / "1.txt").write_text("1\n")
         await until(lambda: len(taken("f")) == 1)
         await running_bus.change(text.replace('"one"', '"two"'))
-        (tmp_path / "one" / "2.txt").write_text("2")
-        (tmp_path / "two" / "3.txt").write_text("3")
+        (tmp_path / "one" / "2.txt").write_text("2\n")
+        (tmp_path / "two" / "3.txt").write_text("3\n")
         await until(lambda: len(taken("f")) == 2)
-        assert [body for _, body in taken("f")] == [b"1", b"3"]
+        assert [body for _, body in taken("f")] == [b"1\n", b"3\n"]
         assert (tmp_path / "one" / "2.txt").exists()
 
 
