@@ -106,6 +106,9 @@ class ReceivedMessage(Struct, frozen=True):
     It is set only with an expiration, which the broker cannot apply while esb waits for room."""
 
 
+FLUSH_MESSAGES: Final = 100
+"""So many messages are written at once, so that the broker works on them while the next ones are encoded."""
+
 OutgoingMessage = tuple[bytes, bytes, bytes, str]
 """The frame of `publish_frame`, the content header, the body and the message id."""
 
@@ -315,6 +318,8 @@ class Client(asyncio.Protocol):
                 chunk = body[offset : offset + max_chunk]
                 frames += (pack(BODY, 1, len(chunk)), chunk, FRAME_END)
         self._write(b"".join(frames))
+        if len(messages) >= FLUSH_MESSAGES:
+            self._flush()
         confirms = Confirms(
             first=self._last_publish_number + 1,
             message_ids=message_ids,
@@ -322,8 +327,7 @@ class Client(asyncio.Protocol):
             complete=self._loop.create_future(),
         )
         self._last_publish_number += len(messages)
-        for number in range(confirms.first, self._last_publish_number + 1):
-            self._unconfirmed[number] = confirms
+        self._unconfirmed |= dict.fromkeys(range(confirms.first, self._last_publish_number + 1), confirms)
         return confirms
 
     def acknowledge(self, tag: int, *, multiple: bool = False) -> None:

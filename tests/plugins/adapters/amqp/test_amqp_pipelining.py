@@ -97,6 +97,29 @@ async def test_the_rows_of_a_part_that_a_full_queue_refuses_arrive_later_with_th
     assert (groups[0], sorted(found)) == (20, [(n, f"{uids.uid(n + 1)}.out") for n in range(20)])
 
 
+async def test_each_row_of_a_part_has_its_own_id_in_the_id_header(
+    broker: Rabbit, queue: str, groups: list[int], tmp_path: Path
+) -> None:
+    await publish(broker, queue)
+    async with running(tmp_path, target(broker, queue, 'id_header = "x-id"') + SPLIT) as (bus, _):
+        await send_rows(bus, [queue] * 12)
+        await until(lambda: bus.store.query(select_value, "SELECT count(*) FROM delivery WHERE state = 'delivered'"))
+    async with channel(broker) as made:
+        theirs = await made.get_queue(queue)
+        messages = [await theirs.get(no_ack=True, timeout=60) for _ in range(12)]
+    ids = {message.message_id for message in messages if message.headers["x-id"] == message.message_id}
+    assert (groups, len(ids)) == ([12], 12)
+
+
+async def test_a_part_that_cannot_be_encoded_gives_a_dead_letter_for_each_row(
+    broker: Rabbit, queue: str, groups: list[int], tmp_path: Path
+) -> None:
+    async with running(tmp_path, target(broker, "{body.to}") + SPLIT) as (bus, _):
+        await send_rows(bus, ["too long" * 40] * 12)
+        await until(lambda: bus.store.query(select_value, "SELECT count(*) = 12 FROM delivery WHERE state = 'dead'"))
+        assert (groups, await deliveries(bus)) == ([12], [("dead", "D486", 0)] * 12)
+
+
 async def test_only_the_rows_whose_routing_key_has_no_queue_come_back(
     broker: Rabbit, queue: str, groups: list[int], tmp_path: Path
 ) -> None:
