@@ -3,11 +3,11 @@ notices must have the same codes and places."""
 
 from __future__ import annotations
 
-import os
 import re
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from decimal import Decimal
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -17,6 +17,7 @@ from support import document_trials as trials
 from support.document_trials import GENERATORS, Draw, Project, write_project
 from support.old_programs import Release, running_releases
 from support.releases import LAST_RELEASE
+from support.text_differences import count_equal_start
 
 pytestmark = pytest.mark.slow
 
@@ -39,17 +40,32 @@ def run_project(release: Release, project: Project, folder: Path) -> dict[str, s
 
 
 def describe_difference(place: str, was: str, now: str) -> str:
-    start = max(0, len(os.path.commonprefix([was, now])) - 100)  # noqa: RUF071 (these are no paths)
+    start = max(0, count_equal_start(was, now) - 100)
     return f"{place}\n  was {was[start : start + 500]}\n  now {now[start : start + 500]}"
 
 
-def is_intended_hold(was: str, now: str) -> bool:
-    """Whether today's code holds a message that the last release has sent with a notice or without the namespace of
-    an attribute, or has dropped because its filter named an absent field."""
+def has_lost_namespace(body: bytes, was: str) -> bool:
+    """Whether the last release has copied an attribute of the body without its prefix."""
+    attributes = re.findall(rb' (?:xml|xsi):(\w+="\w+")', body)
+    return any(f" {attribute.decode()}" in was for attribute in attributes)
+
+
+def has_lost_fraction(body: bytes, was: str) -> bool:
+    """Whether the last release has sent only the whole part of a number with a fraction."""
+    found = re.fullmatch(rb'\{"a":(-?\d[\d.E-]*)\}', body)
+    if found is None:
+        return False
+    number = Decimal(found[1].decode())
+    return number != int(number) and f'{{"x":{int(number)}}}' in was
+
+
+def is_intended_hold(body: bytes, was: str, now: str) -> bool:
+    """Whether today's code holds a message that the last release has sent with a notice or a loss, or has dropped
+    because its filter named an absent field."""
     if not re.search(r"quarantined \['W481'", now):
         return False
-    has_lost_namespace = ' xml:lang="' in was and ' lang="' in was
-    return " W481 " in was or has_lost_namespace or (was.startswith("dropped") and "'body." in now)
+    has_loss = has_lost_namespace(body, was) or has_lost_fraction(body, was)
+    return " W481 " in was or has_loss or (was.startswith("dropped") and "'body." in now)
 
 
 def assert_same_results(releases: Sequence[Release], generate: Generator, draw: Draw, root: Path) -> None:
@@ -65,8 +81,9 @@ def assert_same_results(releases: Sequence[Release], generate: Generator, draw: 
         bodies = {f"{name}-{at}": body for name, sent in project.bodies.items() for at, body in enumerate(sent)}
         for label, was in before.items():
             now = after.get(label, "")
-            if was not in (now, NAMED_CHARSET.sub("", now)) and not is_intended_hold(was, now):
-                (folder / label).write_bytes(bodies.get(label, b""))
+            body = bodies.get(label, b"")
+            if was not in (now, NAMED_CHARSET.sub("", now)) and not is_intended_hold(body, was, now):
+                (folder / label).write_bytes(body)
                 differences.append(describe_difference(str(folder / label), was, now))
     assert not differences, "\n".join([f"{len(differences)} of {len(old_results)} results differ:", *differences[:20]])
     if generate not in (trials.wrong_formats, trials.public_maps):  # `esb check` refuses one public map

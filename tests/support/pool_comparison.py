@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import os
 import sqlite3
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
@@ -20,6 +19,7 @@ import pytest
 import tomlkit
 from msgspec.structs import replace
 from support.small_configs import registry
+from support.text_differences import count_equal_start
 
 from esb import Accepted, Incoming, MessageError
 from esb.admin.monitoring.metrics import Metrics
@@ -185,5 +185,5 @@ def _read_tables(db: sqlite3.Connection) -> dict[str, list[dict[str, Any]]]:
 def _describe(name: str, alone: Sequence[object], pooled: Sequence[object]) -> Iterator[str]:
     for number, (off, on) in enumerate(zip_longest(map(repr, alone), map(repr, pooled), fillvalue="nothing")):
         if off != on:
-            start = max(0, len(os.path.commonprefix([off, on])) - 150)  # noqa: RUF071 (these are no paths)
+            start = max(0, count_equal_start(off, on) - 150)
             yield f"{name} {number}\n  off {off[start : start + 400]}\n  on  {on[start : start + 400]}"
