@@ -39,7 +39,11 @@ COMMAND = r"^\$ esb (check|test( #|$)|plugin check|explain [a-z]|eval|convert|se
 ILLUSTRATIONS = ("docs/reference/plugins/plugin-check.md",)
 """The only command is in a block of text, and names a file that the page does not have."""
 SERVERS = {"docs/tasks/write-a-broker-adapter.md": pytest.mark.redis, "docs/tasks/openpgp.md": pytest.mark.gnupg}
-MENDED: dict[str, tuple[str | tuple[str, ...], str]] = {}
+MENDED: dict[str, tuple[str | tuple[str, ...], str]] = {
+    "docs/reference/errors/W277.md": ("esb check", "production could send to development, so the finding blocks"),
+    "docs/reference/errors/W278.md": ("esb check", "files could go to another folder, so the finding blocks"),
+    "docs/reference/errors/W420.md": ("esb check", "a stylesheet that refers to a missing file is an error"),
+}
 """The programs with another result: the beginning of the command, and the reason."""
 HELD_BY_KIND = ('kind, "list"', '"held", "list", "--kind", kind')
 """The changelog's step for a script that lists one kind of held items."""
