@@ -141,6 +141,10 @@ def _print_dry_run(response: DryRun) -> None:
     print_lines(response["differences"], prefix="note: ", err=True)
     text = response["said"] if response["state"] == "refused" else response["reason"]
     print_line(" ".join(filter(None, ("=>", response["state"], printable(text)))))
+    for held in response["held"]:
+        if held["part"] is None and held["reason"] != response["reason"]:  # a group, or the message of a later route
+            state = STATE_NAMES.get(held["state"], held["state"])
+            print_line(f"=> then {state}: {printable(held['reason'])}")
     if parts := [item for item in response["held"] if item["part"] is not None]:
         states = Counter(STATE_NAMES.get(str(item["state"]), item["state"]) for item in parts)
         counts = ", ".join(f"{count} {'part' if count == 1 else 'parts'} {state}" for state, count in states.items())

@@ -33,3 +33,32 @@ def test_a_key_that_takes_a_word_or_a_number_names_both(tmp_path):
     (tmp_path / "routes.toml").write_text(CONFIG.replace('"one"', '"all"'))
     _, output = run_command("check", "-f", str(tmp_path / "routes.toml"))
     assert 'cannot be "all". Hint: write "one" or an integer\n' in output
+
+
+FIRST_ROUTE = """esb = 2
+defaults.owner = "o@example.org"
+target.out.memory = "out"
+[route.lines]
+from = { memory = "lines" }
+"""
+HOLDS = {
+    "group": (
+        'do = [{ read = "json" }, { gather = "{body.order}", until = { count = "{body.lines}", idle = "1m" } }]\n'
+        'to = ["out"]\n',
+        "the group has ended with 1 of 2 messages",
+    ),
+    "next route": (
+        'to = ["route:next"]\n[route.next]\nfrom = { route = true }\ndo = [{ read = "xml" }]\nto = ["out"]\n',
+        "XML",
+    ),
+    "first route": ('do = [{ read = "xml" }]\nbad = "quarantine"\nto = ["out"]\n', "XML"),
+}
+
+
+@pytest.mark.parametrize(("rest", "reason"), HOLDS.values(), ids=HOLDS)
+def test_a_dry_run_says_once_why_a_message_is_held_wherever_that_happens(tmp_path, rest, reason):
+    (tmp_path / "routes.toml").write_text(FIRST_ROUTE + rest)
+    (tmp_path / "in").write_text('{"order": "A", "lines": 2}')
+    code, output = run_command("send", "lines", str(tmp_path / "in"), "--dry", "-f", str(tmp_path / "routes.toml"))
+    lines = [line for line in output.splitlines() if "quarantined" in line and reason in line]
+    assert (code, len(lines)) == (1, 1), output
