@@ -44,7 +44,11 @@ MENDED: dict[str, tuple[str | tuple[str, ...], str]] = {
     "docs/reference/errors/W278.md": ("esb check", "files could go to another folder, so the finding blocks"),
     "docs/reference/errors/W420.md": ("esb check", "a stylesheet that refers to a missing file is an error"),
     "docs/tasks/jobs/lines-to-one-order.md": ("esb send", "an incomplete order looked complete, so it is held"),
-    "docs/tasks/patterns/aggregator.md": ("esb test", "an incomplete order looked complete, so it is held"),
+    "docs/tasks/patterns/aggregator.md": (
+        ("esb test", "esb send"),
+        "an incomplete order looked complete, so it is held",
+    ),
+    "examples/hospital/routes.toml": ("esb test: headers of wards", "the media type did not name its charset"),
 }
 """The programs with another result: the beginning of the command, and the reason."""
 HELD_BY_KIND = ('kind, "list"', '"held", "list", "--kind", kind')
