@@ -12,7 +12,8 @@ from esb.engine.store.parts.registry import count_rows_of
 from esb.plugin.remote_steps import ROUTE_PREFIX
 
 _IS_BEHIND: Final = """EXISTS (SELECT 1 FROM delivery e WHERE e.target = d.target AND e.order_key = d.order_key
-AND e.line IS NOT NULL AND e.seq < d.seq)"""
+AND e.line IS NOT NULL AND (e.seq, e.id) < (d.seq, d.id))"""
+"""The rows of an older part share its position, and so do the follow-ups of a list. The lower row number goes first."""
 _IS_BEHIND_CROSSING: Final = f"""EXISTS (SELECT 1 FROM delivery e WHERE e.target = d.target AND e.line IS NOT NULL
 AND e.{IS_NO_SLIP} AND (e.order_key = :any) <> (d.order_key = :any) AND e.seq < d.seq)"""
 _WAITING: Final = f"""SELECT target, {count_rows_of("d.message")}, sum(size) FROM delivery d
