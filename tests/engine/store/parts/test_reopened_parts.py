@@ -30,7 +30,9 @@ to = ["db"]
 AS_ONE_ROW = """UPDATE account SET n = n / 3 WHERE book = 'deliveries' OR entry IN ('made part', 'done');
 INSERT INTO account SELECT 'joined messages', name, hour, entry, 2 FROM account WHERE entry = 'done';
 INSERT INTO account SELECT 'joined deliveries', name, hour, 'stock', 2 FROM account WHERE entry = 'delivered';
-UPDATE waiting SET rows = 1; DELETE FROM joined; UPDATE node SET has_older_parts = 1"""
+UPDATE waiting SET rows = rows / 3; DELETE FROM joined; UPDATE node SET has_older_parts = 1"""
+IN_ONE_LINE = """UPDATE delivery SET order_key = '=*', seq = id, line = 1;
+UPDATE delivery SET due = NULL WHERE id > (SELECT min(id) FROM delivery)"""
 
 
 def make_older(store):
@@ -44,11 +46,11 @@ def make_older(store):
         db.executescript(AS_ONE_ROW)
 
 
-def open_shop(folder):
+def open_shop(folder, text=CONFIG):
     with closing(sqlite3.connect(folder / "shop.db")) as db:
         db.execute("CREATE TABLE IF NOT EXISTS stock (n TEXT, delivery_id TEXT UNIQUE)")
     registry = load_plugins()
-    config = load(write_config(folder, CONFIG, {}), registry)
+    config = load(write_config(folder, text, {}), registry)
     return open_config_harness(config, registry, folder, real=["db"])
 
 
@@ -75,6 +77,25 @@ async def test_waiting_rows_keep_their_ids_and_finished_ones_are_counted_and_fou
     with closing(sqlite3.connect(tmp_path / "shop.db")) as db:
         sent = db.execute("SELECT n, delivery_id FROM stock WHERE n > '3' ORDER BY n").fetchall()
     assert sent == [("4", f"{waiting.id}.db/1"), ("6", f"{waiting.id}.db/3")]
+
+
+async def test_waiting_rows_of_an_ordered_target_arrive_in_their_order(tmp_path):
+    text = CONFIG.replace("[route.stock]", 'order_by = "all"\n[route.stock]')
+    async with open_shop(tmp_path) as harness:
+        await ask(harness, "POST", "/pause", scope="target", name="db")
+        await harness.send("stock", "n\n1\n2\n3\n4\n5\n6\n")
+        await harness.settled()
+        store = harness.bus.store.folder / "esb.db"
+    make_older(store)
+    with closing(sqlite3.connect(store)) as db:
+        db.executescript(IN_ONE_LINE)
+    async with open_shop(tmp_path, text):
+        pass  # the invariants are checked while the divided rows wait
+    async with open_shop(tmp_path, text) as harness:
+        await ask(harness, "POST", "/resume", scope="target", name="db")
+        await harness.settled()
+    with closing(sqlite3.connect(tmp_path / "shop.db")) as db:
+        assert [n for (n,) in db.execute("SELECT n FROM stock ORDER BY rowid")] == ["1", "3", "4", "6"]
 
 
 async def test_a_stopped_bus_shows_a_single_row_of_a_part(tmp_path):
