@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import os
+import signal
 import ssl
 import sys
 import tempfile
@@ -52,6 +53,8 @@ providers.is_local_module_file = lambda path: False
 
 def pytest_configure(config: pytest.Config) -> None:
     os.environ.setdefault("ESB_CORPORA", str(CORPORA))
+    # A shell starts a background job with SIGINT ignored. The commands that tests end by Ctrl-C would inherit that.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     # With one scheduler, small limits and the system's allocator RabbitMQ starts with a third less processor time.
     erlang = (
         "+S 1:1 +SDcpu 1:1 +SDio 2 +sbwt none +sbwtdcpu none +sbwtdio none +P 65536 +Q 8192 +t 262144 +stbt u +Mea min"
