@@ -2,16 +2,17 @@
 
     python benchmarks/peers/turns.py CHECKOUT JOB... [--turns 12]
 
-Both run at once, each with a server of its own, and get a quarter of the job's messages in turn. Idle planners end, so
-compare the rates only if both have as many processes."""
+Both run at once, each with a server of its own, and get a quarter of the job's messages in turn. There is no pause
+between the turns, because idle planners end. A process that starts or ends during the turns is reported. Compare the
+rates only if both have as many processes."""
 
 from __future__ import annotations
 
 import argparse
-import asyncio
 import statistics
 import sys
 import tempfile
+import time
 from collections.abc import Sequence
 from contextlib import AbstractContextManager, AsyncExitStack, ExitStack
 from pathlib import Path
@@ -31,7 +32,7 @@ from trial import Broker, Mark, Trial, trial  # noqa: E402
 
 SHARE_OF_MESSAGES = 4
 PRUNING_S = 10.0
-"""The time after which the messages of a job are deleted. Each product pays for deleting exactly the measured ones."""
+"""The time after which the messages of a job are deleted. From then on a product deletes as many as it gets."""
 Turn = tuple[Mark, Mark]
 
 
@@ -49,10 +50,9 @@ def seconds_of(turns: Sequence[Turn]) -> float:
     return sum(end.at - begin.at for begin, end in turns)
 
 
-def processor_us(run: Trial, turns: Sequence[Turn]) -> float:
-    """The processor time for a message, from the first turn until now. It includes the work between the turns."""
-    first = turns[0][0]
-    last = run.mark(turns[-1][1].count)
+def processor_us(turns: Sequence[Turn]) -> float:
+    """The processor time for a message, from the first turn to the last. It includes the work between the turns."""
+    first, last = turns[0][0], turns[-1][1]
     return (last.cpu - first.cpu) / (last.count - first.count) * 1e6
 
 
@@ -69,6 +69,14 @@ def describe_memory(run: Trial) -> str:
     return " + ".join(f"{size:.0f}" for size in peak_memory(run.running_bus.process.pid)) + " MB"
 
 
+async def warm_up_in_turns(runs: Sequence[Trial], job: Job) -> None:
+    """Gives long turns until the first messages are deleted. They start the planners that ended while another started."""
+    ends_at = time.monotonic() + PRUNING_S
+    while time.monotonic() < ends_at:
+        for run in runs:
+            await run.feed(max(job.count, job.warm))
+
+
 async def compare(job: Job, products: Sequence[Product], servers: Sequence[Broker], count: int) -> None:
     """Prints a row for each product, after `count` turns. Fails if a product's messages are wrong."""
     async with AsyncExitStack() as stack:
@@ -77,16 +85,15 @@ async def compare(job: Job, products: Sequence[Product], servers: Sequence[Broke
             run = await stack.enter_async_context(trial(job, product, new_folder(stack), server))
             await run.start(job.warm)
             runs.append(run)
-            for earlier in runs[:-1]:  # idle planners would end
-                await earlier.feed(job.count // SHARE_OF_MESSAGES)
+        await warm_up_in_turns(runs, job)
         turns: list[list[Turn]] = [[] for _ in runs]
-        await asyncio.sleep(PRUNING_S)
         for _ in range(count):
             for run, own in zip(runs, turns, strict=True):
                 own.append(await run.time_messages(job.count // SHARE_OF_MESSAGES))
-        await asyncio.sleep(PRUNING_S)
-        costs = [processor_us(run, own) for run, own in zip(runs, turns, strict=True)]
+        costs = [processor_us(own) for own in turns]
         for product, run, own, cost in zip(products, runs, turns, costs, strict=True):
+            if own[0][0].pids != own[-1][1].pids:
+                print(f"{job.name} {product.name}: a process started or ended during the turns", file=sys.stderr)
             cells = [f"`{job.name}`", product.name, *describe_rate(own, turns[0])]
             cells += [f"{cost:,.0f} µs", f"{costs[0] / cost:.2f}", describe_memory(run)]
             print(f"| {' | '.join(cells)} |", flush=True)
