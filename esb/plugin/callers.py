@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from base64 import b64decode
 from collections.abc import Awaitable, Callable, Mapping
+from ipaddress import ip_address
 from typing import Any, Final
 
 from msgspec import Struct
@@ -46,6 +47,18 @@ class Credentials(Struct, frozen=True, kw_only=True):
             text = raw.decode("latin-1")
         user, colon, password = text.partition(":")
         return (user, password) if colon else None
+
+    @property
+    def public_origin(self) -> tuple[str, str] | None:
+        """The address of the connection, and the public address of the sender, which a proxy may have added.
+
+        It is None without a public one, because all callers may have the private address of one proxy.
+        """
+        sender = self.headers.get("x-forwarded-for", self.address).rpartition(",")[2].strip()
+        try:
+            return (self.address, sender) if ip_address(sender).is_global else None
+        except ValueError:
+            return None
 
 
 class Caller(Struct, frozen=True):

@@ -7,7 +7,6 @@ import logging
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Collection, Hashable
 from contextlib import asynccontextmanager
-from ipaddress import ip_address
 from typing import Final, NamedTuple
 from weakref import WeakValueDictionary
 
@@ -104,7 +103,7 @@ class Gate:
         self._delay_s = REFUSAL_DELAY_S if delays else 0.0
         self._slowdown = Slowdown(clock, self._delay_s)
         self._proven: dict[Hashable, None] = {}
-        self._last_origins: dict[str, tuple[str, str]] = {}
+        self._last_origins: dict[str, tuple[str, str] | None] = {}
         """For each source, where its last admitted request came from."""
         self._turns: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
         self._outages: dict[str, tuple[str, float]] = {}
@@ -144,16 +143,16 @@ class Gate:
             if not is_tentative:
                 self.count_refusal(_route_of(component), error.code)
             raise
-        self._last_origins[component] = _origin_of(credentials)
+        self._last_origins[component] = credentials.public_origin
         return caller
 
     def _note_wrong_login(self, component: str, credentials: Credentials, refusal: EsbError) -> None:
         """Records a wrong login as the partner's if it comes from the public address of the last admitted request."""
         if not isinstance(refusal, Unauthorized) or isinstance(refusal, NoCredentials):
             return
-        address, sender = _origin_of(credentials)
-        if (address, sender) == self._last_origins.get(component) and _is_public(sender):
-            self._record_for_partner(component, address, "A312", reason_of(refusal))
+        origin = credentials.public_origin
+        if origin is not None and origin == self._last_origins.get(component):
+            self._record_for_partner(component, credentials.address, "A312", reason_of(refusal))
 
     def _record_for_partner(self, component: str, address: str, code: str, reason: str) -> None:
         self.partner_refusals[component] = RefusedCall(self._clock.now(), address, code, one_line(reason, 400))
@@ -306,17 +305,3 @@ def _route_of(component: str) -> str:
 
 def _asks_directory(auth: Auth) -> bool:
     return getattr(auth, "asks_directory", False)
-
-
-def _origin_of(credentials: Credentials) -> tuple[str, str]:
-    """Returns the address of a request's connection, and that of its sender, which a proxy may have added."""
-    senders = credentials.headers.get("x-forwarded-for", credentials.address)
-    return credentials.address, senders.rpartition(",")[2].strip()
-
-
-def _is_public(address: str) -> bool:
-    """Whether an address is public. A private one may be that of a proxy, which all callers have."""
-    try:
-        return ip_address(address).is_global
-    except ValueError:
-        return False

@@ -6,7 +6,6 @@ import asyncio
 import re
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, nullcontext
-from ipaddress import ip_address
 from pathlib import PureWindowsPath
 from typing import Final
 
@@ -30,7 +29,18 @@ from esb_plugins.adapters.http.serving.route_handler import (
     start_listener,
 )
 
-from esb import Accept, Busy, Context, DeliveryError, Incoming, OptionError, Problem, SecretMissing, one_line
+from esb import (
+    Accept,
+    Busy,
+    Context,
+    Credentials,
+    DeliveryError,
+    Incoming,
+    OptionError,
+    Problem,
+    SecretMissing,
+    one_line,
+)
 
 ROOM_FOR_LAYERS_BYTES: Final = 65_536
 """The signature and the headers around a document of `max_body` bytes."""
@@ -83,37 +93,35 @@ class As2Receiver:
             connection_of(request).current_request = request
             entity = Entity(headers, await read_whole_body(request, self._limits))
         except RequestRefused as refused:
-            await self._report(credentials.address, headers, Problem(refused.code, str(refused)))
+            await self._report(credentials, Problem(refused.code, str(refused)))
             raise
         async with self._large_body_lock if len(entity.body) > LARGE_BODY_BYTES else nullcontext():
-            return await self._answer(entity, credentials.address, accept)
+            return await self._answer(entity, credentials, accept)
 
-    async def _report(
-        self, address: str, headers: Mapping[str, str], refusal: Problem, *, is_signed: bool = False
-    ) -> None:
+    async def _report(self, credentials: Credentials, refusal: Problem, *, is_signed: bool = False) -> None:
         """Reports a refusal, which is the partner's by its signature or by its origin. Raises RequestRefused."""
-        origin = _find_origin(address, headers)
+        origin = credentials.public_origin
         is_partner = is_signed or (origin is not None and origin == self._partner_origin)
-        await self._login.report(address, refusal, is_partner=is_partner)
+        await self._login.report(credentials.address, refusal, is_partner=is_partner)
 
-    async def _answer(self, entity: Entity, address: str, accept: Accept) -> web.Response:
-        """Verifies a message or a receipt from this address, stores it, and returns the response."""
+    async def _answer(self, entity: Entity, credentials: Credentials, accept: Accept) -> web.Response:
+        """Verifies a message or a receipt, stores it, and returns the response."""
         headers = entity.headers
         keyring = await self._read_keyring()
         opened = None
         try:
             opened = await self._context.thread(layers.open_layers, entity, keyring, self._limits.size)
             if opened.document.media_type == mdn.REPORT_TYPE:
-                return await self._take_receipt(opened, headers, address)
+                return await self._take_receipt(opened, credentials)
             body = await self._context.thread(self._read_document, opened)
         except Unreadable as error:
             # The partner signs a receipt for anybody who sends it a message, so only a document proves the sender.
             is_signed = opened is not None and opened.document.media_type != mdn.REPORT_TYPE
             refusal = Problem("A324", f"an AS2 message is refused: {error}")
-            await self._report(address, headers, refusal, is_signed=is_signed)
+            await self._report(credentials, refusal, is_signed=is_signed)
             return await self._refuse(headers, keyring, *self._describe_refusal(opened, error))
-        self._partner_origin = _find_origin(address, headers)
-        [accepted] = await accept.many([self._incoming(body, opened.document, headers, address)])
+        self._partner_origin = credentials.public_origin
+        [accepted] = await accept.many([self._incoming(body, opened.document, headers, credentials.address)])
         if isinstance(accepted, Exception):
             raise accepted
         await self._keep(accepted.id, "message", opened.signed, _addresses(headers))
@@ -216,7 +224,7 @@ class As2Receiver:
         addresses = mdn.address_headers(self._options, mdn.new_receipt_id(), self._context.clock.now())
         return Entity({**addresses, "Subject": "AS2 receipt", **entity.headers}, entity.body)
 
-    async def _take_receipt(self, opened: Opened, headers: Mapping[str, str], address: str) -> web.Response:
+    async def _take_receipt(self, opened: Opened, credentials: Credentials) -> web.Response:
         """Records the partner's late receipt for a document that a target has sent.
 
         Raises Unreadable, RequestRefused and Busy.
@@ -228,11 +236,12 @@ class As2Receiver:
             raise Busy("receipts cannot be recorded now") from error
         if not is_known:
             refusal = "the receipt is for no message that waits for one"
-            await self._report(address, headers, Problem("A316", f"{refusal}: {one_line(receipt.message_id, 200)}"))
+            await self._report(credentials, Problem("A316", f"{refusal}: {one_line(receipt.message_id, 200)}"))
             raise RequestRefused("A316", refusal)
-        self._partner_origin = _find_origin(address, headers)
+        self._partner_origin = credentials.public_origin
         uid = receipt.message_id.partition(".")[0]
-        await self._keep(uid, f"receipt-{receipt.message_id.rpartition('.')[0]}", opened.signed, _addresses(headers))
+        name = f"receipt-{receipt.message_id.rpartition('.')[0]}"
+        await self._keep(uid, name, opened.signed, _addresses(credentials.headers))
         return web.Response()
 
     async def _keep(self, uid: str, name: str, signed: Signed, headers: dict[str, str], of: bytes = b"") -> None:
@@ -242,18 +251,6 @@ class As2Receiver:
             await self._context.keep_evidence(uid, name, evidence, of=of or signed.content)
         except DeliveryError as error:
             raise Busy("the evidence cannot be stored now") from error
-
-
-def _find_origin(address: str, headers: Mapping[str, str]) -> tuple[str, str] | None:
-    """Returns the address of a request's connection, and the public address of its sender.
-
-    Returns None without a public one, because all callers may have the address of a proxy.
-    """
-    sender = headers.get("x-forwarded-for", address).rpartition(",")[2].strip()
-    try:
-        return (address, sender) if ip_address(sender).is_global else None
-    except ValueError:
-        return None
 
 
 def _addresses(headers: Mapping[str, str]) -> dict[str, str]:
