@@ -317,9 +317,6 @@ class Client(asyncio.Protocol):
             for offset in range(0, len(body), max_chunk):
                 chunk = body[offset : offset + max_chunk]
                 frames += (pack(BODY, 1, len(chunk)), chunk, FRAME_END)
-        self._write(b"".join(frames))
-        if len(messages) >= FLUSH_MESSAGES:
-            self._flush()
         confirms = Confirms(
             first=self._last_publish_number + 1,
             message_ids=message_ids,
@@ -328,6 +325,9 @@ class Client(asyncio.Protocol):
         )
         self._last_publish_number += len(messages)
         self._unconfirmed |= dict.fromkeys(range(confirms.first, self._last_publish_number + 1), confirms)
+        self._write(b"".join(frames))
+        if len(messages) >= FLUSH_MESSAGES:
+            self._flush()
         return confirms
 
     def acknowledge(self, tag: int, *, multiple: bool = False) -> None:
