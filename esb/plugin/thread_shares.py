@@ -26,7 +26,7 @@ Job = tuple[Future[Any], Callable[[], Any]]
 
 THREADS_OF_OWNER: Final = min(32, (os.cpu_count() or 1) + 4)
 """The most threads that one owner uses at once. The whole pool of asyncio has the same size."""
-MAX_IDLE_THREADS: Final = THREADS_OF_OWNER + 2
+MAX_IDLE_THREADS: Final = THREADS_OF_OWNER
 """Further threads end when their work is done. Otherwise a bus would keep those of its largest burst for years."""
 
 _owner: ContextVar[str] = ContextVar("owner of threads", default="bus")
