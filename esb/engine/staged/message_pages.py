@@ -33,15 +33,21 @@ class PagesInOrder:
             self._after = page[-1].row
         return page
 
+    def note_begun(self, row: int) -> None:
+        """Does nothing, because the order alone decides."""
+
 
 class PagesInTurns:
     """Lets partners take turns, so that the flood of one delays no other. Each *share* keeps its order.
 
     A *round* arranges all waiting messages. The next round soon replaces it, so that new messages get their turn.
+    `last_turns` has the time at which each share has last begun a message. It outlasts this reader.
     """
 
-    def __init__(self, context: StageContext) -> None:
+    def __init__(self, context: StageContext, last_turns: dict[str, float]) -> None:
         self._context = context
+        self._last_turns = last_turns
+        self._shares: dict[int, str] = {}
         self._round: Iterator[int] = iter(())
         self._next_round_at = 0.0
         self._returned: set[int] = set()
@@ -56,13 +62,17 @@ class PagesInTurns:
                 return page
         return []
 
+    def note_begun(self, row: int) -> None:
+        """Records the turn of a share: the splitter has begun this message of the last page."""
+        self._last_turns[self._shares[row]] = self._context.clock.now()
+
     async def _begin_round(self) -> None:
-        shares = await self._read_shares()
+        shares = self._shares = await self._read_shares()
         self._returned.intersection_update(shares)
         queues = group_pairs((share, row) for row, share in shares.items() if row not in self._returned)
-        # The splitter begins anew after a slow message, so the first place must not always go to a flood.
-        shortest_first = sorted(queues.values(), key=len)
-        self._round = take_turns(shortest_first)
+        # The splitter begins anew after a slow message, so the first place goes to the share that has waited longest.
+        names = sorted(queues, key=lambda share: (self._last_turns.get(share, 0.0), len(queues[share])))
+        self._round = take_turns([queues[share] for share in names])
         self._next_round_at = self._context.clock.now() + ROUND_S + ROUND_S_PER_MESSAGE * len(shares)
 
     async def _read_shares(self) -> dict[int, str]:

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
+from support.waiting import until
 
 from esb.engine.delivery.queue_shares import ROUND_S
 from esb.engine.staged.message_pages import PAGE_MESSAGES
+from esb.engine.staged.splitter import Splitter
 from esb.plugin.sources import Incoming
 from esb.testing.harness import open_harness
 
@@ -53,3 +57,28 @@ async def test_another_partner_passes_a_flood_that_waits_for_its_split(text: str
 
 async def test_a_shared_route_with_an_ordered_target_splits_in_the_order_of_arrival() -> None:
     assert await deliver_behind_flood(SHARED_SPLIT + ONE_ORDER) == SENT
+
+
+async def test_the_longest_queue_gets_a_turn_at_a_slow_split(monkeypatch: pytest.MonkeyPatch) -> None:
+    permits = asyncio.Semaphore(0)
+    begun = []
+    split = Splitter._continue
+
+    async def split_slowly(splitter, row) -> None:
+        begun.append(row.row)
+        await permits.acquire()
+        await split(splitter, row)
+
+    monkeypatch.setattr(Splitter, "_continue", split_slowly)
+    monkeypatch.setattr("esb.engine.staged.splitter.MAX_CONCURRENT", 1)
+    monkeypatch.setattr("esb.engine.staged.splitter.ORDER_WAIT_S", 0)
+    async with open_harness(SHARED_SPLIT, files=ROWS) as bus:
+        for partner, count in (("bolt", 6), ("acme", 12)):
+            acceptor = bus.bus.inbound.acceptor_for_bus(partner, partner)
+            await acceptor.many([Incoming(body=b'["%s"]' % partner.encode())] * count)
+        for count in range(1, 19):
+            await until(lambda count=count: len(begun) == count and not bus.bus.store.is_reading)
+            bus.clock.advance(1)
+            permits.release()
+        await bus.settled()
+        assert b'"acme"' in [body.strip() for body in bus.targets["erp"].bodies[:4]]
