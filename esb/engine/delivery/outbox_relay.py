@@ -13,7 +13,9 @@ from itertools import groupby
 from operator import attrgetter
 
 from esb.clock import Clock, sleep_or_event, wait_for_event
+from esb.engine.delivery.broker_queue import BrokerQueue
 from esb.engine.delivery.queue_shares import QueueShares
+from esb.engine.delivery.ready_rows import ReadyRows
 from esb.engine.store.outbox import delivery_batches, engine_queries
 from esb.engine.store.outbox.engine_queries import read_due
 from esb.engine.store.outbox.handed_over import KEY_PENDING
@@ -45,81 +47,6 @@ STALL_S = 5.0
 _target_of = attrgetter("target")
 
 
-class ReadyRows:
-    """A queue of the rows that wait for a worker, in the order in which they are tried."""
-
-    def __init__(self) -> None:
-        self.rows: deque[StoredDelivery] = deque()
-        self._waiters: list[asyncio.Future[None]] = []
-        self._arrival = asyncio.Event()
-
-    def add(self, delivery: StoredDelivery) -> None:
-        """Adds a row at the end."""
-        self.rows.append(delivery)
-        self._wake()
-
-    def extend(self, rows: Sequence[StoredDelivery]) -> None:
-        """Adds rows at the end."""
-        self.rows.extend(rows)
-        self._wake(len(rows))
-
-    def requeue(self, delivery: StoredDelivery) -> None:
-        """Puts back a row that was not tried. It is the next one again."""
-        self.rows.appendleft(delivery)
-        self._wake()
-
-    def remove(self, number: int) -> bool:
-        """Takes a row out. Returns whether it was here."""
-        for position, row in enumerate(self.rows):
-            if row.row == number:
-                del self.rows[position]
-                return True
-        return False
-
-    def move_to_front(self, numbers: Sequence[int]) -> None:
-        """Lets the rows with these numbers go first, in this order."""
-        places = {number: place for place, number in enumerate(numbers)}
-        self.rows = deque(sorted(self.rows, key=lambda row: places.get(row.row, len(places))))
-
-    async def next(self) -> StoredDelivery:
-        """Takes the next row, and waits until there is one."""
-        while not self.rows:
-            waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-            self._waiters.append(waiter)
-            try:
-                await waiter
-            except asyncio.CancelledError:
-                if waiter in self._waiters:
-                    self._waiters.remove(waiter)
-                elif not waiter.cancelled():  # it was woken for a row, which another worker must take now
-                    self._wake()
-                raise
-        return self.rows.popleft()
-
-    def next_ready(self) -> StoredDelivery | None:
-        """Takes the next row without waiting. Returns None when the queue is empty."""
-        return self.rows.popleft() if self.rows else None
-
-    def take(self, count: int) -> list[StoredDelivery]:
-        """Takes up to `count` rows without waiting."""
-        rows = self.rows
-        return [rows.popleft() for _ in range(min(count, len(rows)))]
-
-    def arrival(self) -> asyncio.Event:
-        """Returns an event that is set when the next row is added."""
-        self._arrival.clear()
-        return self._arrival
-
-    def _wake(self, count: int = 1) -> None:
-        """Wakes up to `count` waiting workers."""
-        self._arrival.set()
-        while self._waiters and count:
-            waiter = self._waiters.pop()  # the worker that ran last is still in the processor's cache
-            if not waiter.done():
-                waiter.set_result(None)
-                count -= 1
-
-
 class PrefetchWindow:
     """Keeps the due rows of one target in memory. It is the `DeliveryQueue` of a lane.
 
@@ -134,10 +61,10 @@ class PrefetchWindow:
         self._clock = clock
         self._max_rows = rows
         self.shares = QueueShares(target, store, clock)
+        self._at_broker = BrokerQueue()
         self._ready = ReadyRows()
         self.next = self._ready.next
         self.next_ready = self._ready.next_ready
-        self.requeue = self._ready.requeue
         self.arrival = self._ready.arrival
         self.take_ready = self._ready.take
         self._sizes: dict[int, int] = {}
@@ -183,14 +110,24 @@ class PrefetchWindow:
         No row passes another at the broker, so the backlog of a shared target must wait here.
         """
         while self.shares.is_shared and not self._parts:
-            taken = len(self._sizes) - len(self._ready.rows)
-            demand = least + 2 * self.shares.rows_per_round - taken
+            wanted = least + 2 * self.shares.rows_per_round
+            demand = wanted - len(self._at_broker)
             if demand > 0:
-                return demand
+                return min(demand, wanted // 2)  # a node that hangs must not get all of them in one frame
             has_progress = await self.shares.wait_for_end(STALL_S)
             if not has_progress:
                 return least
         return self._max_rows
+
+    def note_published(self, rows: Iterable[StoredDelivery]) -> None:
+        """Counts rows against the demand of the broker."""
+        if self.shares.is_shared:
+            self._at_broker.add(row.row for row in rows)
+
+    def requeue(self, delivery: StoredDelivery) -> None:
+        """Puts back a row that was not tried. It is the next one again."""
+        self._at_broker.discard(delivery.row)
+        self._ready.requeue(delivery)
 
     def enqueue(self, rows: Iterable[StoredDelivery]) -> None:
         """Adds as many rows as there is room for. The others wait in the store."""
@@ -339,6 +276,8 @@ class PrefetchWindow:
         that is under way.
         """
         sizes = self._sizes
+        if self._at_broker:
+            self._at_broker.end(numbers)
         if self._parts:
             numbers = [row for number in numbers for row in self._parts.pop(number, (number,))]
         for number in numbers:
@@ -409,6 +348,7 @@ class PrefetchWindow:
     def clear(self) -> None:
         """Removes all rows. The next lane of the target reads them from the store."""
         self._ready.rows.clear()
+        self._at_broker.clear()
         self._sizes.clear()
         self._parts.clear()
         self._skipped.clear()

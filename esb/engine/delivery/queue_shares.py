@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import sqlite3
 import sys
+from collections import defaultdict
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from itertools import batched, chain, zip_longest
 from typing import Final
@@ -16,7 +17,6 @@ from typing import Final
 from esb.clock import Clock, wait_for_event
 from esb.engine.store.outbox.engine_queries import read_due_numbers, read_origins
 from esb.engine.store.store import Store
-from esb.groups import group_pairs
 
 ROUND_S: Final = 0.2
 """The shortest time between two rounds."""
@@ -24,7 +24,7 @@ ROUND_S_PER_ROW: Final = 5e-6
 """A round looks at the number of each due row, so a long backlog gets fewer rounds."""
 MAX_ROUND_ROWS: Final = 1000
 ORIGINS_PER_READ: Final = 5000
-"""Other targets use the store between two reads."""
+"""Other targets use the store and the event loop between two reads."""
 
 
 def take_turns(queues: Iterable[Sequence[int]]) -> Iterator[int]:
@@ -94,8 +94,7 @@ class QueueShares:
         self._began_at = now
         self._ended_rows = 0
         self._must_go_first = ()
-        await self._update_shares(now)
-        shares = group_pairs((share, number) for number, share in self._shares.items() if number not in taken)
+        shares = await self._read_queues(now, taken)
         if len(shares) < 2:
             return []
         count = max(min(self._rows_per_round, MAX_ROUND_ROWS) // len(shares), 1)
@@ -105,13 +104,23 @@ class QueueShares:
             self._must_go_first = set(chosen)
         return chosen
 
-    async def _update_shares(self, now: float) -> None:
+    async def _read_queues(self, now: float, taken: Container[int]) -> dict[str, list[int]]:
+        """Returns the due rows of each share that are not `taken`. A long backlog is sorted a piece at a time."""
         due = await self._store.read(read_due_numbers, self._target, now)
         known = self._shares
-        unknown = [number for number in due if number not in known]
-        for numbers in batched(unknown, ORIGINS_PER_READ, strict=False):
-            known |= await self._store.read(self._read_shares, numbers)
-        self._shares = {number: known[number] for number in due if number in known}
+        current: dict[int, str] = {}
+        queues: defaultdict[str, list[int]] = defaultdict(list)
+        for numbers in batched(due, ORIGINS_PER_READ, strict=False):
+            if unknown := [number for number in numbers if number not in known]:
+                known |= await self._store.read(self._read_shares, unknown)
+            else:
+                await asyncio.sleep(0)
+            for number in filter(known.__contains__, numbers):
+                share = current[number] = known.pop(number)
+                if number not in taken:
+                    queues[share].append(number)
+        self._shares = current
+        return queues
 
     def _read_shares(self, db: sqlite3.Connection, numbers: Sequence[int]) -> dict[int, str]:
         shares = {}

@@ -167,6 +167,7 @@ class Publisher:
             self._requeue(rows)
             return
         self._is_idle.clear()
+        self._window.note_published(rows)
         frames = await self._make_frames(rows)
         results = await asyncio.gather(*(self._send(frame) for frame in frames))
         self._is_idle.set()

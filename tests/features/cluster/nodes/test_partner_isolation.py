@@ -41,9 +41,9 @@ FLOOD = 3000
 
 @asynccontextmanager
 async def two_nodes(
-    broker: Rabbit, folder: Path, text: str, acme: Callable[[], Awaitable[object]]
+    broker: Rabbit, folder: Path, text: str, acme: Callable[[], Awaitable[object]], on: str = "ab"
 ) -> AsyncIterator[list[Node]]:
-    """Runs nodes whose targets answer the deliveries of acme by this function."""
+    """Runs the nodes a and b. The targets `on` these nodes answer the deliveries of acme by this function."""
 
     async def answer(delivery: Delivery) -> object:
         status = await acme() if delivery.content == b"acme" else None
@@ -54,9 +54,9 @@ async def two_nodes(
         (folder / name / "lookups/partners.csv").write_text("name,template\nacme,plain\nbolt,plain\n")
     async with AsyncExitStack() as stack:
         nodes = await group(stack, folder, broker.url, "a", "b", text=text)
-        for node in nodes:
+        for name, node in zip("ab", nodes, strict=True):
             await node.is_up()
-            for target in node.targets.values():
+            for target in node.targets.values() if name in on else ():
                 target.answer(*[answer] * 2 * FLOOD)
         yield nodes
 
@@ -114,3 +114,19 @@ async def test_a_flood_waits_in_the_outbox_so_that_another_partner_passes_it(bro
         await until(lambda: count_delivered(nodes, b"acme") > 100)
         await deliver_for_bolt(nodes)
         assert count_delivered(nodes, b"acme") < 1000
+
+
+async def test_a_node_whose_requests_hang_does_not_slow_down_the_other(broker: Rabbit, tmp_path: Path) -> None:
+    is_back = asyncio.Event()
+
+    async def hang(delivery: Delivery) -> str:
+        await is_back.wait()
+        return "ok"
+
+    async with two_nodes(broker, tmp_path, SHARED_TARGET, lambda: be_slow(0.01), on="a") as nodes:
+        try:
+            nodes[1].targets["erp"].answer(*[hang] * FLOOD)
+            await flood(nodes[0], FLOOD)
+            await until(lambda: count_delivered(nodes[:1], b"acme") > FLOOD // 3, seconds=25)
+        finally:
+            is_back.set()
