@@ -70,7 +70,7 @@ def describe_memory(run: Trial) -> str:
 
 
 async def warm_up_in_turns(runs: Sequence[Trial], job: Job) -> None:
-    """Gives long turns until the first messages are deleted. They start the planners that ended while another started."""
+    """Gives long turns until the first messages are deleted. They bring back planners that were idle."""
     ends_at = time.monotonic() + PRUNING_S
     while time.monotonic() < ends_at:
         for run in runs:
