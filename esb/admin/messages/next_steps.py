@@ -50,6 +50,8 @@ _REMEDIES = {
 }
 """The step before another try, by the hold or by the error class."""
 _INTRODUCTIONS = {
+    ("correct", "seems-corrected"): "if it is still missing and has a wrong value, correct it:",
+    ("correct", "seems-duplicate"): "compare it with the earlier file. If it is new and has a wrong value, correct it:",
     ("try-again", "no-table"): "continue it with the running configuration:",
     ("send-anyway", "changed-write"): "send it anyway, with the old or the changed requests (esb docs M356):",
     ("send-anyway", "conflict"): "if the target needs both messages, send it anyway:",
@@ -59,9 +61,13 @@ _INTRODUCTIONS = {
     ("send-anyway", "returned"): "if it is a message of its own, send it anyway:",
     ("send-anyway", "same-id"): "if {target} has carried out no earlier attempt, send it with a new ID:",
     ("send-anyway", "seems-corrected"): "compare it with the other file. If its rows have not arrived, send it anyway:",
+    ("send-anyway", "seems-duplicate"): "if it is new, send it anyway:",
     ("send-anyway", "unconfirmed"): "to delete the rows that the list lacks, send it anyway:",
     ("send-anyway", "unknown-outcome"): "if {target} has not received it, send it anyway:",
+    ("discard", "resembled"): "if the later file has corrected it, discard it:",
     ("discard", "returned"): "if the target has this message, discard it:",
+    ("discard", "seems-corrected"): "if the later file has corrected it, discard it:",
+    ("discard", "seems-duplicate"): "if the earlier file has brought this row, discard it:",
     ("discard", "unconfirmed"): "to keep the rows of the table, discard it:",
     ("discard", "undeleted"): "to keep the row, send it in the next list, then discard this one:",
     ("discard", "unknown-outcome"): "if it has, discard it:",
@@ -137,13 +143,14 @@ def delivery_next_step(row: DeliveryRow) -> str:
 
 def held_next_step(item: HeldFacts) -> str:
     """Returns the advice for a held item: the actions that can work with their commands, the advised one first. A
-    discard is left out behind two better actions.
+    discard is left out behind two better actions, unless a condition says when it is right.
     """
     first = "try-again" if item.has_asked and item.hold == "invalid" else item.advised
     actions = sorted(list_actions(item.hold), key=lambda action: action != first)
     if item.is_corrected and "try-again" in actions and item.hold not in OVERWRITING_HOLDS:
         return f"esb held release {item.id}"
-    offered = [action for action in actions if action != "discard" or action in actions[:2]]
+    offers_discard = "discard" in actions[:2] or ("discard", item.hold) in _INTRODUCTIONS
+    offered = [action for action in actions if action != "discard" or offers_discard]
     if item.is_corrected and "correct" in offered:
         offered.remove("correct")
     steps = [_describe_action(action, item) for action in offered]

@@ -36,3 +36,8 @@ def test_a_correction_is_released_unless_that_needs_consent():
     assert next_step("order-unknown", is_corrected=True) == (
         "if the target has no newer value, send it anyway: esb held release m1 --overwrite"
     )
+
+
+@pytest.mark.parametrize("hold", ["resembled", "seems-corrected", "seems-duplicate"])
+def test_a_row_that_another_file_may_have_brought_can_be_discarded_on_a_condition(hold):
+    assert re.search(r"; or if the \w+ file has [^;]+, discard it: esb held discard m1", next_step(hold))
