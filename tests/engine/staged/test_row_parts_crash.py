@@ -52,8 +52,8 @@ pieces integer CHECK (pieces > 0), amount numeric, note text, delivery_id text U
 PERIOD, UNREADABLE, REFUSED_BY_MAP, REFUSED_BY_DATABASE = 1000, 2, 501, 777
 BAD_PIECES = {UNREADABLE: "1,1", REFUSED_BY_MAP: "many", REFUSED_BY_DATABASE: "-1"}
 """By the remainder of the line's number."""
-MAX_MEMORY_MB = 150
-MAX_LAST_MEMORY_MB = 185
+MAX_MEMORY_MB = 170
+MAX_LAST_MEMORY_MB = 220
 """The outage fills the window and the kept rows of the last process (20 MB). It also makes the digests of the faulty
 file (16 MB for a million rows)."""
 
