@@ -162,6 +162,8 @@ class Day:
 
     def _comparable(self, value):
         if isinstance(value, dict):
+            if (value.get("target"), value.get("state"), value.get("attempts")) == ("latest", "due", 0):
+                value = value | {"due": None}  # behind a part it gets no time, because the part may have its key
             return {name: self._comparable(item) for name, item in value.items() if name not in OF_THE_MACHINE}
         if isinstance(value, list):
             return [self._comparable(item) for item in value]
