@@ -217,7 +217,9 @@ class StoreMaintenance:
     async def _prune_and_shrink(
         self, retains: Mapping[str, RetentionRule], id_lifetimes: Mapping[str, float], space: int | None
     ) -> Pruned:
-        """Prunes the store, frees the cache of an idle one, and empties a WAL that has grown too large. The WAL is
+        """Prunes the store, frees its cache, and empties a WAL that has grown too large.
+
+        The cache of a busy store is freed once an hour, because it fills with pages that nobody reads again. The WAL is
         emptied also when pruning fails, because on a full disk that gives room again.
         """
         now = self._clock.now()
@@ -228,7 +230,7 @@ class StoreMaintenance:
             is_idle = before == self._last_rows
             limit = space or retention.default_space_bytes(self._folder)
             pruned = await self._prune(retains, id_lifetimes, now, limit, is_disk_full)
-            if is_idle:
+            if is_idle or self._hourly_at == now:
                 await self._run_outside(retention.release_cache)
             return pruned
         finally:

@@ -110,6 +110,20 @@ async def test_an_idle_store_empties_its_write_ahead_log(tmp_path: Path) -> None
         assert (store.folder / "esb.db-wal").stat().st_size < 100_000
 
 
+async def test_a_busy_store_frees_its_cache_once_an_hour(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    freed = []
+    monkeypatch.setattr("esb.engine.store.retention.release_cache", freed.append)
+    async with open_bus(tmp_path) as bus:
+        bus.bus.maintenance.run_once = lambda: asyncio.sleep(0)
+        counts = []
+        for seconds in (0, 60, 3600):
+            bus.clock.advance(seconds)
+            await bus.send("orders", '{"known": true}')
+            await bus.bus.store.maintenance.run({})
+            counts.append(len(freed))
+    assert counts == [1, 1, 2]
+
+
 MEASURE = """
 import asyncio, sys
 from esb.engine import process_memory
