@@ -64,10 +64,7 @@ _INTRODUCTIONS = {
     ("send-anyway", "seems-duplicate"): "if it is new, send it anyway:",
     ("send-anyway", "unconfirmed"): "to delete the rows that the list lacks, send it anyway:",
     ("send-anyway", "unknown-outcome"): "if {target} has not received it, send it anyway:",
-    ("discard", "resembled"): "if the later file has corrected it, discard it:",
     ("discard", "returned"): "if the target has this message, discard it:",
-    ("discard", "seems-corrected"): "if the later file has corrected it, discard it:",
-    ("discard", "seems-duplicate"): "if the earlier file has brought this row, discard it:",
     ("discard", "unconfirmed"): "to keep the rows of the table, discard it:",
     ("discard", "undeleted"): "to keep the row, send it in the next list, then discard this one:",
     ("discard", "unknown-outcome"): "if it has, discard it:",
@@ -143,14 +140,13 @@ def delivery_next_step(row: DeliveryRow) -> str:
 
 def held_next_step(item: HeldFacts) -> str:
     """Returns the advice for a held item: the actions that can work with their commands, the advised one first. A
-    discard is left out behind two better actions, unless a condition says when it is right.
+    discard is left out behind two better actions.
     """
     first = "try-again" if item.has_asked and item.hold == "invalid" else item.advised
     actions = sorted(list_actions(item.hold), key=lambda action: action != first)
     if item.is_corrected and "try-again" in actions and item.hold not in OVERWRITING_HOLDS:
         return f"esb held release {item.id}"
-    offers_discard = "discard" in actions[:2] or ("discard", item.hold) in _INTRODUCTIONS
-    offered = [action for action in actions if action != "discard" or offers_discard]
+    offered = [action for action in actions if action != "discard" or action in actions[:2]]
     if item.is_corrected and "correct" in offered:
         offered.remove("correct")
     steps = [_describe_action(action, item) for action in offered]

@@ -38,6 +38,7 @@ def test_a_correction_is_released_unless_that_needs_consent():
     )
 
 
-@pytest.mark.parametrize("hold", ["resembled", "seems-corrected", "seems-duplicate"])
-def test_a_row_that_another_file_may_have_brought_can_be_discarded_on_a_condition(hold):
-    assert re.search(r"; or if the \w+ file has [^;]+, discard it: esb held discard m1", next_step(hold))
+@pytest.mark.parametrize("hold", ["seems-corrected", "seems-duplicate"])
+def test_a_row_that_another_file_may_have_brought_is_corrected_or_sent_only_on_a_condition(hold):
+    steps = next_step(hold).split("; or ")
+    assert [bool(re.search(r"(?i)\bif its? ", step)) for step in steps] == [True, True]
