@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable
 from functools import cached_property
 from typing import Final, Literal
 from weakref import WeakKeyDictionary
@@ -91,9 +92,18 @@ class DraftRows(Struct, frozen=True, dict=True):
         return search_texts(self.rows)
 
 
+class _RecentRows(Struct):
+    """The encoded rows of a revision, and the last time at which it was the newest of an open draft."""
+
+    content: bytes
+    newest_at: float
+
+
+_RECALL_S: Final = 7 * 24 * 3600
+"""How long an open grid can merge its edits after its draft has changed or ended."""
 _LAST_READ: Final[WeakKeyDictionary[Table, tuple[str, int, DraftRows]]] = WeakKeyDictionary()
-_RECENT_ROWS: Final = SizedCache[tuple[str, str, int], bytes](max_entries=2000, max_bytes=8_000_000)
-"""The encoded rows of recent revisions by table, draft and revision. An open grid may still show one of them."""
+_RECENT_ROWS: Final = SizedCache[tuple[str, str, int], _RecentRows](max_entries=2000, max_bytes=8_000_000)
+"""The rows of recent revisions by table, draft and revision. An open grid may still show one of them."""
 
 
 async def read_drafts(control: ControlBus) -> list[TableDraft]:
@@ -126,16 +136,29 @@ async def read_rows(control: ControlBus, table: Table, draft: TableDraft) -> Dra
     found = await control.query(queries.read_draft, "table", draft.id)
     if found is None or found[0].revision != draft.revision:
         raise TableConflict(_OUTDATED)
-    _RECENT_ROWS.put((draft.table, draft.id, draft.revision), found[1], len(found[1]))
+    _remember_rows(control, draft, found[1])
     rows = await asyncio.to_thread(_decode_rows, found[1], table.columns)
     _LAST_READ[table] = draft.id, draft.revision, rows
     return rows
 
 
+def _remember_rows(control: ControlBus, draft: TableDraft, content: bytes) -> None:
+    recent = _RecentRows(content, control.require_bus().clock.now())
+    _RECENT_ROWS.put((draft.table, draft.id, draft.revision), recent, len(content))
+
+
 def recall_rows(table: Table, id: str, revision: int) -> DraftRows | None:
     """Returns the rows of an earlier revision of a draft, or None if this process no longer has them. Blocks."""
-    content = _RECENT_ROWS.get((table.name, id, revision))
-    return None if content is None else _decode_rows(content, table.columns)
+    recent = _RECENT_ROWS.get((table.name, id, revision))
+    return None if recent is None else _decode_rows(recent.content, table.columns)
+
+
+def forget_old_rows(open_drafts: Iterable[TableDraft], now: float) -> None:
+    """Frees the rows of the revisions that have been outdated for `_RECALL_S`."""
+    for draft in open_drafts:
+        if recent := _RECENT_ROWS.get((draft.table, draft.id, draft.revision)):
+            recent.newest_at = now
+    _RECENT_ROWS.discard_where(lambda recent: now - recent.newest_at > _RECALL_S)
 
 
 def _decode_rows(content: bytes, columns: list[str]) -> DraftRows:
@@ -168,7 +191,7 @@ async def save_draft(
     if not await control.access.commit(save):
         raise TableConflict(_OUTDATED)
     if content is not None:
-        _RECENT_ROWS.put((draft.table, draft.id, draft.revision), content, len(content))
+        _remember_rows(control, draft, content)
     return draft
 
 

@@ -19,7 +19,7 @@ from esb.features.tables.applying import apply_draft
 from esb.features.tables.changes import check_stored, recover, report_trouble
 from esb.features.tables.conflicts import describe_overtaken
 from esb.features.tables.deployments import notice_deployments
-from esb.features.tables.draft import TableDraft, read_drafts, save_draft
+from esb.features.tables.draft import TableDraft, forget_old_rows, read_drafts, save_draft
 from esb.features.tables.exchange import exchange
 
 log = logging.getLogger("esb.config")
@@ -75,6 +75,7 @@ async def check_tables(control: ControlBus, *, is_thorough: bool = True) -> None
 async def _check_drafts(control: ControlBus) -> None:
     bus = control.require_bus()
     drafts = await read_drafts(control)
+    forget_old_rows(drafts, bus.clock.now())
     for draft in sorted(drafts, key=lambda draft: draft.at or 0):
         if draft.state == "scheduled" and (draft.at or 0) <= bus.clock.now():
             await _apply_due(control, draft)

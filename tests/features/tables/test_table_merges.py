@@ -9,6 +9,7 @@ from support.table_depots import CONFIG
 from esb.admin.changes.applying import reload
 
 pytestmark = pytest.mark.slow
+DAY_S = 86400
 TABLE = "depots.csv"
 ROWS = "country,postcode,kg,to,note\nDE,01000-09999,> 30,leipzig,\nFR,69000-69999,<= 30,lyon,\nDE,,,hamburg,\n"
 
@@ -127,3 +128,24 @@ async def test_edits_of_an_earlier_revision_are_refused_with_their_clashes_and_t
     await tables.act("/edit", merged, status=404, edits=edits)
     new = (await tables.act("/edit", merged, edits=edits, onto=await read_version(tables)))["draft"]
     assert new["counts"] == {"added": 0, "changed": 0, "removed": 1, "moved": 0}
+
+
+@pytest.mark.parametrize(("days", "status"), [(6, 200), (8, 409)])
+async def test_the_rows_of_an_applied_draft_stay_in_memory_for_a_week(tables, days, status):
+    draft = await edit(tables, set_cells(1, note="heavy"))
+    await tables.act("/apply", draft)
+    tables.harness.clock.advance(days * DAY_S)
+    await tables.check()
+    edits = [set_cells(2, note="mine")]
+    await tables.act("/edit", draft, status=status, edits=edits, onto=await read_version(tables))
+
+
+async def test_the_week_of_a_revision_begins_when_the_draft_changes(tables):
+    seen = await edit(tables, set_cells(1, note="heavy"))
+    tables.harness.clock.advance(8 * DAY_S)
+    await tables.check()
+    present = (await tables.act("/edit", seen, edits=[set_cells(2, note="theirs")]))["draft"]
+    await tables.check()
+    edits = [set_cells(3, note="mine")]
+    merged = (await tables.act("/edit", seen, edits=edits, onto=str(present["revision"])))["draft"]
+    assert [row.split(",")[-1] for row in await list_rows(tables, merged)] == ["heavy", "theirs", "mine"]
