@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import threading
+import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -26,8 +27,10 @@ Job = tuple[Future[Any], Callable[[], Any]]
 
 THREADS_OF_OWNER: Final = min(32, (os.cpu_count() or 1) + 4)
 """The most threads that one owner uses at once. The whole pool of asyncio has the same size."""
-MAX_IDLE_THREADS: Final = THREADS_OF_OWNER
+MAX_IDLE_THREADS: Final = 4
 """Further threads end when their work is done. Otherwise a bus would keep those of its largest burst for years."""
+BURST_S: Final = 5.0
+"""For this long after a thread has started, `THREADS_OF_OWNER` may be idle, so that a burst can use them again."""
 
 _owner: ContextVar[str] = ContextVar("owner of threads", default="bus")
 
@@ -60,6 +63,7 @@ class SharedThreads(ThreadPoolExecutor):
         self._owners_to_serve: SimpleQueue[str | None] = SimpleQueue()
         self._threads: set[threading.Thread] = set()
         self._numbers = count()
+        self._burst_ends_at = 0.0
 
     def submit(self, code: Callable[P, R], /, *arguments: P.args, **options: P.kwargs) -> Future[R]:
         """Queues a call for the current owner, and assigns one more thread to that owner if its share allows it."""
@@ -80,6 +84,7 @@ class SharedThreads(ThreadPoolExecutor):
         thread = threading.Thread(target=self._serve_owners, name=f"asyncio_{next(self._numbers)}", daemon=True)
         thread.start()
         self._threads.add(thread)
+        self._burst_ends_at = time.monotonic() + BURST_S
 
     def _serve_owners(self) -> None:
         """The main function of each pool thread: runs the queued calls of one source or target, and then takes the next
@@ -95,7 +100,8 @@ class SharedThreads(ThreadPoolExecutor):
     def _leave_if_spare(self) -> bool:
         """Takes this thread out of the pool if enough others are idle, and returns whether it has left."""
         with self._lock:
-            is_spare = len(self._threads) - self._in_use.total() > MAX_IDLE_THREADS
+            max_idle = THREADS_OF_OWNER if time.monotonic() < self._burst_ends_at else MAX_IDLE_THREADS
+            is_spare = len(self._threads) - self._in_use.total() > max_idle
             if is_spare:
                 self._threads.remove(threading.current_thread())
         return is_spare

@@ -232,14 +232,16 @@ async def test_owners_that_call_one_after_the_other_use_the_same_threads() -> No
     assert len(threads) < 100
 
 
-async def test_the_threads_of_a_burst_end_and_later_calls_still_run() -> None:
+@pytest.mark.parametrize(("burst_s", "kept"), [(600.0, THREADS_OF_OWNER), (0.0, MAX_IDLE_THREADS)])
+async def test_the_threads_of_a_burst_end_and_later_calls_still_run(monkeypatch, burst_s, kept) -> None:
+    monkeypatch.setattr("esb.plugin.thread_shares.BURST_S", burst_s)
     before = set(threading.enumerate())
     asyncio.get_running_loop().set_default_executor(SharedThreads())
     for _ in range(2):
-        all_at_once = threading.Barrier(3 * MAX_IDLE_THREADS)
+        all_at_once = threading.Barrier(MANY)
         calls = []
         for number in range(all_at_once.parties):
             with threads_of(f"source {number}"):
                 calls.append(asyncio.create_task(asyncio.to_thread(all_at_once.wait, 30)))
         await asyncio.gather(*calls)
-        await until(lambda: len(set(threading.enumerate()) - before) == MAX_IDLE_THREADS)
+        await until(lambda: len(set(threading.enumerate()) - before) == kept)
