@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import aiohttp
 import pytest
 from support.bus_process import BusProcess, Peer
 from support.faulty_bus import comes_to, ended, sums
-from support.poison import CONFIG, DEADLY, WAYS, prepared
+from support.poison import CONFIG, DEADLY, PLUGIN, WAYS, prepared
+from support.ports import free_port
 from support.waiting import until
 
 from esb.engine.store.sqlite.inflight_journal import is_deadly
@@ -30,6 +32,35 @@ async def test_a_file_that_kills_the_process_comes_back_after_three_crashes_r15(
         (tmp_path / "drop" / "b.txt").write_text("good")
         await until(lambda: list((tmp_path / "out").glob("*.txt")), "the other goes out")
         assert await running_bus.balanced()
+
+
+REQUESTS = """
+[route.orders]
+from = { http = "POST /orders/{name}" }
+do = [{ fatal = "x" }]
+to = ["out"]
+"""
+
+
+async def test_a_request_that_kills_the_process_bars_no_other_address_with_the_same_body_r15(tmp_path: Path) -> None:
+    running_bus, port = prepared(tmp_path), free_port()
+    (tmp_path / "plugins" / "fatal.py").write_text(
+        PLUGIN.replace('b"fatal" in message.raw', '"fatal" in message.source["url"]')
+    )
+    running_bus.table.write_text(CONFIG.replace("[bus]", f'[bus]\nhttp = "127.0.0.1:{port}"') + REQUESTS)
+
+    async def post(name: str) -> int:
+        async with aiohttp.request("POST", f"http://127.0.0.1:{port}/orders/{name}", json={}) as response:
+            return response.status
+
+    for _ in range(3):
+        running_bus.start()
+        await running_bus.ready(port)
+        with pytest.raises(aiohttp.ClientError):
+            await post("fatal")
+        assert await ended(running_bus) == 137, running_bus.tail()
+    async with running_bus.running(port):
+        assert (await post("fatal"), await post("good")) == (422, 202)
 
 
 async def test_neighbours_of_a_delivery_that_kills_the_process_are_not_set_aside_with_it_r15(tmp_path: Path) -> None:

@@ -151,7 +151,7 @@ async def test_a_batch_with_a_slow_body_keeps_its_order_and_its_record_of_crashe
         step.install(bus)
         batch = asyncio.ensure_future(bus.bus.inbound.acceptor_for_worker("r", "r").many(messages))
         await step.is_in_thread()
-        assert [number for number in range(4) if bus.bus.store.inflight.is_inflight("claim", str(number))] == [1]
+        assert [number for number in range(4) if bus.bus.store.inflight.is_inflight("claim", f"r {number}")] == [1]
         step.may_end.set()
         await batch
         await bus.settled()
