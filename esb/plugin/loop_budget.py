@@ -14,8 +14,9 @@ from esb.plugin.loop_affinity import AFFINITY
 BUDGET_S = 0.01
 """A call is over its budget when it has computed this long after a check has first seen it."""
 
-_UNSTOPPABLE_PACKAGES: Final = frozenset({"importlib", "logging", "threading", "weakref", "_weakrefset"})
-"""An exception in their code could leave half a module, a held lock or a dead reference, or lose a line of the log."""
+_UNSTOPPABLE_PACKAGES: Final = frozenset({"concurrent", "importlib", "logging", "threading", "weakref", "_weakrefset"})
+"""An exception in their code could leave half a module, a held lock, a dead reference or a thread that never ends.
+It could also lose a line of the log."""
 
 
 def can_give_up(frames: Sequence[FrameType], plugin_packages: Collection[str]) -> bool:

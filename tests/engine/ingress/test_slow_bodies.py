@@ -208,7 +208,7 @@ async def test_a_batch_that_is_cancelled_between_two_steps_logs_no_fault_of_a_pl
 
 # A shipped step, during which the garbage of a library is cleaned up slowly.
 CLEANING_APPLY = """
-import gc, time, weakref
+import concurrent.futures, gc, queue, time, weakref
 
 def clean(*_):
     if not events:
@@ -221,6 +221,16 @@ def clean(*_):
 class Finalized:
     def __del__(self):
         clean()
+
+class CleaningQueue(queue.SimpleQueue):
+    def put(self, item):
+        if item is None:
+            clean()
+        super().put(item)
+
+pools = [concurrent.futures.ThreadPoolExecutor(1)]
+pools[0]._work_queue = CleaningQueue()
+pools[0].submit(int).result()
 
 def collect():
     gc.callbacks.append(clean)
@@ -236,7 +246,7 @@ def apply(message):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("cause", ["Finalized()", "weakref.finalize(set(), clean)", "collect()"])
+@pytest.mark.parametrize("cause", ["Finalized()", "weakref.finalize(set(), clean)", "collect()", "pools.pop()"])
 async def test_the_cleanup_of_garbage_is_never_given_up_r18(cause: str) -> None:
     names: dict[str, Any] = {"events": [], "cause": cause, "seconds": 6 * BUDGET_S}
     exec(CLEANING_APPLY, names)
@@ -245,6 +255,7 @@ async def test_the_cleanup_of_garbage_is_never_given_up_r18(cause: str) -> None:
         await bus.send("r", body(1))
         await bus.settled()
         assert (delivered(bus), names["events"]) == ([1], ["begun", "ended"])
+    names["pools"].clear()
 
 
 @pytest.mark.parametrize("size", [0, 300_000], ids=["slow bodies", "large bodies"])
