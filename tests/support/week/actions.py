@@ -19,6 +19,7 @@ from esb.engine.store.journeys import list_deliveries
 
 SKUS = ("A", "B", "C")
 _UNKNOWN_CODE = re.compile(r"new\d+")
+_MISTYPED_QTY = re.compile(r'"qty":([2-9]|\d\d+)')
 
 
 # Traffic and faults
@@ -128,7 +129,20 @@ async def _replay(world: World, items: Sequence[Item], through: str) -> None:
     unsure = [it for it in items if it.reason.startswith("outcome unknown") and through == "now"]
     moved = [Write(to, it.row) for it in unsure for to in PLACES if to != world.settings.to and f".{to}" in it.id]
     world.judge.allow_repeat(moved, "R16: the operator sends it to the other target, which does not know its id")
+    world.judge.allow_repeat(_list_lost_mistakes(world, unsure), "R16: it corrects a value that may have arrived")
     await world.run_replay("/replays", kind=items[0].kind, ids=[item.id for item in items], through=through)
+
+
+def _list_lost_mistakes(world: World, unsure: Sequence[Item]) -> list[Write]:
+    """The mistyped quantities among these items that have not arrived, which the bus cannot know."""
+    writes = [
+        Write(to, item.row, int(qty))
+        for item in unsure
+        for qty in _MISTYPED_QTY.findall(item.body)
+        for to in PLACES
+        if f".{to}" in item.id
+    ]
+    return [write for write in writes if write not in world.system.writes()]
 
 
 async def release(world: World) -> None:
