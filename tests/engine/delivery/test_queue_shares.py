@@ -91,10 +91,12 @@ async def flooded(text: str, flood: int, others: int) -> AsyncIterator[Harness]:
 @pytest.mark.parametrize("name", SHARED)
 async def test_another_partner_passes_a_flood_and_each_keeps_its_order(name: str) -> None:
     flood = 50 if "split" in name else FLOOD
+    # Without an ordered target a route splits several messages at once, so their rows may swap places (R14).
+    arrange = sorted if "split" in name else list
     async with flooded(SHARED[name], flood, others=2) as bus:
         assert len(of("bolt", await deliver_slowly(bus, 12))) == 2
-        assert of("acme", bus.targets["erp"].bodies) == documents("acme", flood)
-        assert of("bolt", bus.targets["erp"].bodies) == documents("bolt", 2)
+        assert arrange(of("acme", bus.targets["erp"].bodies)) == arrange(documents("acme", flood))
+        assert arrange(of("bolt", bus.targets["erp"].bodies)) == arrange(documents("bolt", 2))
 
 
 async def test_a_row_that_cannot_be_decrypted_does_not_end_the_turns() -> None:
