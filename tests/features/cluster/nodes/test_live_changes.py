@@ -154,8 +154,11 @@ async def test_deliveries_of_a_removed_target_move_as_the_change_of_each_node_sa
         await both.over()
         assert one.targets["erp"].taken
         assert one.targets["wms"].taken
-        queues = [name for item in both.nodes for name in item.bus.cluster.node.queues.values()]  # type: ignore[union-attr]
-        assert set(queues) == {"wms"}, "nobody looks after what is empty"
+
+        def targets_with_queues() -> set[str]:
+            return {name for item in both.nodes for name in item.bus.cluster.node.queues.values()}  # type: ignore[union-attr]
+
+        await until(lambda: targets_with_queues() == {"wms"}, "nobody looks after what is empty")
 
 
 async def test_a_key_keeps_its_order_when_its_target_gets_other_partitions_r25(broker: Rabbit, tmp_path: Path) -> None:
