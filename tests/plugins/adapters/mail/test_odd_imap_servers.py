@@ -65,9 +65,12 @@ class Folder:
 
 @asynccontextmanager
 async def connected(folder: Folder, **given: Any) -> AsyncIterator[tuple[Any, Any]]:
+    tasks_before = asyncio.all_tasks()
     async with serve_streams(folder.play) as address:
         options = options_of(IMAP_SOURCE, imap=f"imap://{address}", user="u", password="secret:mail", **given)
         yield options, make_context(FakeServices(secrets={"mail": "x"}), every=0.005)
+    # A poll that is still connecting in its thread needs the loop to close its socket.
+    await until(lambda: asyncio.all_tasks() <= tasks_before)
 
 
 @asynccontextmanager
