@@ -110,6 +110,12 @@ class SlowStep:
         """Returns only if the event loop runs while the step computes."""
         await until(lambda: self.threads and self.threads[-1] is not threading.main_thread(), seconds=20)
 
+    async def has_computed_for(self, seconds: float) -> None:
+        """Counts from now, because the step's thread may have worked for an earlier test."""
+        clock = time.pthread_getcpuclockid(self.threads[-1].ident)
+        end = time.clock_gettime(clock) + seconds
+        await until(lambda: time.clock_gettime(clock) > end)
+
 
 @pytest.fixture
 def step() -> Iterator[SlowStep]:
@@ -164,7 +170,7 @@ async def test_a_route_remembers_a_slow_body_until_its_bodies_are_quick_again_r1
         step.install(bus)
         slow = asyncio.ensure_future(bus.send("r", body(0, slow=True)))
         await step.is_in_thread()
-        await until(lambda: time.clock_gettime(time.pthread_getcpuclockid(step.threads[-1].ident)) > 3 * BUDGET_S)
+        await step.has_computed_for(3 * BUDGET_S)
         step.may_end.set()
         await slow
 
