@@ -41,7 +41,6 @@ MEMORY = 'memory = "erp"\n'
 BY_HOST = """http = "POST https://{string(raw).substring(2, 6)}.example.org/"\nhosts = ["*.example.org"]\n"""
 SHARED = {
     "rows": HEAD + PARTNERS + ERP + MEMORY,
-    "rows behind a split": HEAD + BEHIND_SPLIT + ERP + MEMORY,
     "rows with a key for each message": HEAD + PARTNERS + ERP + MEMORY + 'order_by = "{message.id}"',
     "hosts": HEAD + ROUTES + ERP + BY_HOST,
     "hosts, encrypted": f'{HEAD}bus.encrypt = "secret:key"\nsecrets.key = "file:key"\n{ROUTES}{ERP}{BY_HOST}',
@@ -90,13 +89,18 @@ async def flooded(text: str, flood: int, others: int) -> AsyncIterator[Harness]:
 
 @pytest.mark.parametrize("name", SHARED)
 async def test_another_partner_passes_a_flood_and_each_keeps_its_order(name: str) -> None:
-    flood = 50 if "split" in name else FLOOD
-    # Without an ordered target a route splits several messages at once, so their rows may swap places (R14).
-    arrange = sorted if "split" in name else list
-    async with flooded(SHARED[name], flood, others=2) as bus:
+    async with flooded(SHARED[name], FLOOD, others=2) as bus:
         assert len(of("bolt", await deliver_slowly(bus, 12))) == 2
-        assert arrange(of("acme", bus.targets["erp"].bodies)) == arrange(documents("acme", flood))
-        assert arrange(of("bolt", bus.targets["erp"].bodies)) == arrange(documents("bolt", 2))
+        assert of("acme", bus.targets["erp"].bodies) == documents("acme", FLOOD)
+        assert of("bolt", bus.targets["erp"].bodies) == documents("bolt", 2)
+
+
+async def test_another_partner_passes_a_flood_of_rows_behind_a_split() -> None:
+    """Without an ordered target a route splits several messages at once, so their rows may swap places (R14)."""
+    async with flooded(HEAD + BEHIND_SPLIT + ERP + MEMORY, 50, others=2) as bus:
+        assert len(of("bolt", await deliver_slowly(bus, 12))) == 2
+        assert sorted(of("acme", bus.targets["erp"].bodies)) == sorted(documents("acme", 50))
+        assert sorted(of("bolt", bus.targets["erp"].bodies)) == documents("bolt", 2)
 
 
 async def test_a_row_that_cannot_be_decrypted_does_not_end_the_turns() -> None:
