@@ -61,7 +61,7 @@ test-all: servers
 	$(MAKE) --no-print-directory test-rabbitmq-4
 
 # In one run, because the tests with servers mostly wait while the slow ones compute.
-test-rest: PROCESSES := 5
+test-rest: PROCESSES := 4
 test-rest: $(DEV)
 	$(PYTEST) $(SPREAD) --tier slow --tier server $(OF)
 
