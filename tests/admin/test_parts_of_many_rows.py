@@ -128,6 +128,7 @@ async def open_shop(folder, *changes, encrypt=False):
 
 
 @pytest.mark.parametrize(("through", "encrypt"), [("now", False), ("sent", False), ("now", True)])
+@pytest.mark.soak(ci_step=3)
 async def test_a_row_that_has_left_its_part_is_not_replayed_with_it(tmp_path, through, encrypt):
     async with open_shop(tmp_path, encrypt=encrypt) as shop:
         await shop.load(1, -2, 3)
@@ -194,6 +195,7 @@ async def test_a_moved_target_gives_its_successor_each_row_once(tmp_path):
         ([("int(body.n)", "6 / (int(body.n) + 2)")], [2], [], ["db"]),
     ],
 )
+@pytest.mark.soak(ci_step=4)
 async def test_each_row_of_a_waiting_part_is_updated_or_parked(tmp_path, changes, stock, other, parked):
     async with open_shop(tmp_path) as shop:
         await shop.post("/pause", scope="target", name="db")
@@ -321,6 +323,7 @@ FILES = {
 
 
 @pytest.mark.parametrize("read", FILES, ids=lambda read: read.split('"')[1])
+@pytest.mark.soak(ci_step=4)
 async def test_a_hidden_field_is_hidden_in_each_row_also_under_another_name(tmp_path, read):
     changes = (next(iter(FILES)), read), ("[bus]", '[bus]\nhide = ["sku"]'), ("sku = 'b", "delivery_id = 'b")
     async with open_shop(tmp_path, *changes, ('id_column = "delivery_id"', "")) as shop:

@@ -272,6 +272,7 @@ def test_the_chain_outlasts_the_encryption_of_its_store(bus: CommandBus, tmp_pat
 
 @pytest.mark.slow
 @pytest.mark.parametrize("workers", [1, 2])
+@pytest.mark.soak(ci_step=2)
 def test_a_command_records_its_view_of_a_running_bus_once(bus: CommandBus, tmp_path: Path, workers: int) -> None:
     (tmp_path / "in").mkdir()
     with bus.running("--workers", str(workers)):

@@ -82,6 +82,7 @@ def is_retried(code: int) -> bool:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("workers", [1, 2])
+@pytest.mark.soak(ci_step=2)
 async def test_the_bus_is_ready_when_its_port_is_open_and_sighup_stops_it(
     tmp_path: Path, systemd: NotifySocket, workers: int
 ) -> None:
@@ -145,6 +146,7 @@ def admin_tls(file: str) -> str:
     ],
     ids=range(12),
 )
+@pytest.mark.soak(ci_step=5)
 async def test_only_a_fault_that_cannot_pass_ends_the_retries(
     tmp_path: Path, systemd: NotifySocket, lines: str, workers: int, reason: str, expected: int
 ) -> None:
@@ -162,6 +164,7 @@ async def test_without_a_manager_a_missing_secret_keeps_its_exit_code(tmp_path: 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("obstacle", ["lock", "port"])
+@pytest.mark.soak(ci_step=2)
 async def test_a_locked_store_or_a_taken_admin_port_is_retried(
     tmp_path: Path, systemd: NotifySocket, obstacle: str
 ) -> None:

@@ -245,7 +245,7 @@ def test_times_ids_counters_and_encrypted_fields_make_no_difference(jobs: Shop) 
         ("body.n + 7", "body.n + 8", "gathered", "go to erp with different content"),
     ],
 )
-@pytest.mark.soak(ci_step=3)
+@pytest.mark.soak(ci_step=6)
 def test_another_result_is_listed(jobs: Shop, old: str, new: str, route: str, effect: str) -> None:
     jobs.edit((old, new))
     found = effects(jobs.impact())

@@ -36,7 +36,7 @@ async def run_with_a_repair(site: Site, job: Job) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", CASES)
-@pytest.mark.soak(ci_step=4)
+@pytest.mark.soak(ci_step=8)
 async def test_a_job_is_green_after_a_repair(name: str, tmp_path: Path, request: pytest.FixtureRequest) -> None:
     job = JOBS[name]
     servers = {server: request.getfixturevalue(server) for server in job.servers}

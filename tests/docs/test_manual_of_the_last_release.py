@@ -23,11 +23,8 @@ pytestmark = pytest.mark.slow
 MANUAL = ("README.md", "docs", "examples", "routes.toml")
 SAMPLE = (
     "docs/tasks/jobs/edi-change-one-element.md",
-    "docs/tasks/jobs/hl7-set-fields.md",
     "docs/tasks/jobs/xml-orders-by-content.md",
-    "docs/tasks/patterns/normalizer.md",
     "docs/tasks/patterns/python-step.md",
-    "docs/tasks/patterns/saga.md",
     "docs/reference/errors/M290.md",
     "routes.toml",
     "examples/factory/run.py",

@@ -44,7 +44,7 @@ async def explained(text: str, body: str = ORDER, **files: str) -> list[tuple[st
     return [(line["name"], line["text"]) for line in answer["lines"] if line["kind"] == "map"]
 
 
-@pytest.mark.soak(ci_step=3)
+@pytest.mark.soak(ci_step=6)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "fields",

@@ -125,6 +125,7 @@ ROWS = [
 
 
 @pytest.mark.parametrize(("first_start", "change", "named", "may_warn"), ROWS)
+@pytest.mark.soak(ci_step=3)
 async def test_a_change_keeps_each_memory_or_names_it(
     first_start: Action,
     change: list[Action],

@@ -89,7 +89,7 @@ async def list_results(harness):
     ("name", "is_encrypted"),
     [("call", True), *((name, False) for name in ROUTES)],
 )
-@pytest.mark.soak(ci_step=2)
+@pytest.mark.soak(ci_step=4)
 async def test_the_record_is_that_of_a_stored_message_whose_rest_has_expired(tmp_path, monkeypatch, name, is_encrypted):
     def open_numbered(folder):
         uids = (f"00000000-0000-7000-8000-{number:012}" for number in itertools.count())

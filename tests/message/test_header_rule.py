@@ -194,7 +194,7 @@ async def sent(steps: str, body: bytes) -> list[bytes]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("route", ROUTES)
-@pytest.mark.soak(ci_step=4)
+@pytest.mark.soak(ci_step=8)
 async def test_a_route_sends_the_same_for_a_found_form_as_for_a_declared_one(route: str) -> None:
     steps = ", ".join(ROUTES[route])
     declared = steps.replace('read = "csv"', 'read = "csv", delimiter = ";", encoding = "utf-16", skip_first = 1')
@@ -234,6 +234,7 @@ def test_a_long_returned_file_gets_its_commas_back_and_late_thousands_are_refuse
 @pytest.mark.parametrize("split", ["", ', { split = "rows" }'])
 @pytest.mark.parametrize("write", ["", ', { write = "csv" }'])
 @pytest.mark.parametrize("form", ["comma", "sep"])
+@pytest.mark.soak(ci_step=3)
 async def test_a_found_form_reaches_no_target(form, write, split) -> None:
     bodies = await sent(READ + split + write, TEXTS[form].encode())
     assert [b";" in body for body in bodies] == ([] if form == "sep" and not write else [False])

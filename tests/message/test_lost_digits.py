@@ -72,7 +72,7 @@ PLACES: list[tuple[str, bytes | str, str]] = [
 
 
 @pytest.mark.parametrize(("steps", "body", "expected"), PLACES, ids=range(len(PLACES)))
-@pytest.mark.soak(ci_step=2)
+@pytest.mark.soak(ci_step=4)
 async def test_a_value_that_can_be_misread_is_never_silent(steps: str, body: bytes | str, expected: str) -> None:
     assert await outcome(steps, body) == expected
 

@@ -92,6 +92,7 @@ class Plugin:
 
 
 @pytest.mark.parametrize("given", sorted(GIVEN.keys() - {"mutated", "changed"}))
+@pytest.mark.soak(ci_step=4)
 async def test_a_step_that_gives_no_sequence_of_messages_is_at_fault_for_one_message(given: str) -> None:
     async with open_harness(CONFIG, plugins=[Plugin()]) as bus:
         bad = await bus.send("odd", f'{{"give": "{given}"}}')

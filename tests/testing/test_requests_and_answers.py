@@ -63,6 +63,7 @@ async def run(folder: Path, route: str, lines: str, config: str = ASKING) -> Res
         ("orders", """holds.erp = 'body.Envelope.Header.Tenant == "south"'""", "north"),
     ],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_an_expectation_describes_the_body_or_the_request(
     tmp_path: Path, route: str, expect: str, failure: str
 ) -> None:

@@ -65,6 +65,7 @@ def saved(text: str) -> list[bytes | str]:
         ("", "für\r\nzwei", "für\nzwei\n"),
     ],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_the_spelling_of_the_wanted_result_does_not_count(tmp_path, steps, given, wanted):
     assert await failures(tmp_path, steps, given, *saved(wanted)) == [[]] * 4
 
@@ -110,6 +111,7 @@ async def test_a_wanted_file_in_an_undeclared_encoding_fails_with_its_cure(tmp_p
         ("", "one\ntwo\n", "one\n2\n", ['line 2: expected "2", it was "two"']),
     ],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_each_difference_is_named_by_its_path(tmp_path, steps, given, wanted, lines):
     assert await failures(tmp_path, steps, given, wanted.encode(), json.dumps(wanted)) == [lines, lines]
 

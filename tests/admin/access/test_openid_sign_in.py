@@ -148,6 +148,7 @@ async def test_a_code_of_another_issuer_is_not_sent_on(bus: PageBus, provider: I
         (None, 401, "access_denied"),
     ],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_only_a_valid_id_token_with_a_known_group_signs_in(
     bus: PageBus, provider: IdentityProvider, claims: dict[str, Any] | None, status: int, said: str
 ) -> None:

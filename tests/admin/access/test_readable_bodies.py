@@ -46,6 +46,7 @@ POSITIONS = '{ read = "csv", delimiter = ";", header = false, columns = ["id", "
         ('{ read = "text" }, { check = "any@1" }', "Dear Zaunkoenig\n", False),
     ],
 )
+@pytest.mark.soak(ci_step=4)
 async def test_a_text_is_shown_unless_it_may_have_a_hidden_field(tmp_path: Path, steps, body, is_shown) -> None:
     async with open_page_bus(tmp_path, f"{CONFIG}do = [{steps}]\n", FILES) as bus:
         bus.harness.targets["erp"].answer(Rejected("no"))

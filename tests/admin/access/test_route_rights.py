@@ -157,6 +157,7 @@ async def test_no_endpoint_shows_or_changes_another_route(bus: PageBus) -> None:
      ("/replays", {"name": "again", "kind": "delivered"}, "selected"),
      ("/held/dead/release", {"delivered": True, "target": "shop-erp"}, "released")],
 )  # fmt: skip
+@pytest.mark.soak(ci_step=3)
 async def test_a_bulk_action_takes_only_the_items_of_own_routes(
     bus: PageBus, path: str, fields: dict[str, Any], result: str
 ) -> None:
@@ -311,6 +312,7 @@ NEW_ROUTE = '[route.shop-new]\nfrom = {}\nto = ["archive"]\n[route.shop]'
         ("", "", 403),
     ],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_the_right_to_apply_holds_for_changes_of_own_routes_only(
     tmp_path: Path, old: str, new: str, status: int
 ) -> None:

@@ -243,6 +243,7 @@ async def test_every_endpoint_is_in_the_document_and_answers_invalid_input_with_
 
 
 @pytest.mark.parametrize(("pattern", "new"), OLD_ADDRESSES.items())
+@pytest.mark.soak(ci_step=3)
 async def test_an_old_address_is_refused_with_the_new_one(served: Served, pattern: str, new: str) -> None:
     path = pattern.replace("*", "dead")
     for status, output, *_ in (await served.get(path), await served.post(path, {})):

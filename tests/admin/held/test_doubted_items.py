@@ -87,6 +87,7 @@ def test_a_value_that_resembles_a_doubt_stays_hidden(reason):
     ],
     ids=["totals", "absent name", "incomplete group", "no doubt"],
 )
+@pytest.mark.soak(ci_step=4)
 async def test_retention_of_dead_messages_spares_a_doubt(example, count):
     async with open_harness(replace(example, more='retain = { dead = "1m" }').config()) as harness:
         await send(harness, example.body)

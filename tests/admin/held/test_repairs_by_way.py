@@ -226,7 +226,7 @@ def test_each_kind_of_link_and_edge_is_tried_or_has_a_reason():
     assert {*get_args(Link), *get_args(Edge)} <= {*WAYS, *OTHER_WAYS}
 
 
-@pytest.mark.soak(ci_step=6)
+@pytest.mark.soak(ci_step=13)
 @pytest.mark.parametrize("repair", REPAIRS)
 @pytest.mark.parametrize("way", WAYS)
 async def test_a_repair_overwrites_a_newer_value_only_if_the_operator_insists(way, repair, tmp_path):

@@ -50,6 +50,7 @@ async def find(control, text, **request):
 
 @pytest.mark.parametrize("is_encrypted", [False, True])
 @pytest.mark.parametrize(("text", "body"), [(WHOLE, JSON), (HANDED, JSON), (ROWS, CSV)], ids=["whole", "handed", "row"])
+@pytest.mark.soak(ci_step=5)
 async def test_a_conflict_shows_its_facts_and_its_key_finds_both_messages(tmp_path, text, body, is_encrypted):
     async with open_page_bus(tmp_path, encrypting(text, tmp_path) if is_encrypted else text) as bus:
         control = await send_both(bus, body)

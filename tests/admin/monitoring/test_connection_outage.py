@@ -107,6 +107,7 @@ async def probe(bus: PageBus, name: str, user: str = "ada") -> Any:
         ),
     ],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_only_failures_with_one_cause_are_one_problem(
     bus: PageBus, errors: list[Exception], expected: list[str]
 ) -> None:

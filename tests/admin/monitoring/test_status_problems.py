@@ -59,6 +59,7 @@ def test_totals_that_do_not_balance_fail_the_command(status: Any) -> None:
 @pytest.mark.parametrize(
     "kind", ["absent", "off", "table", "probed", "bus", "restore", "person", "window", "down", "queue", "broker"]
 )
+@pytest.mark.soak(ci_step=3)
 def test_a_halt_fails_the_command_when_the_page_calls_it_a_problem(status: Any, kind: str) -> None:
     status["targets"][0] |= {"halt": halt_json("erp", Halt(kind, "the cause")), "paused": "the cause"}
     [incident] = list_incidents(status)

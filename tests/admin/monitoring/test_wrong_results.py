@@ -97,7 +97,7 @@ async def test_the_problem_names_its_messages_in_a_stopped_and_in_a_restarted_bu
     ],
 )
 @pytest.mark.parametrize("is_reloaded", [False, True])
-@pytest.mark.soak(ci_step=2)
+@pytest.mark.soak(ci_step=5)
 async def test_only_a_correction_ends_it(tmp_path: Path, old: str, new: str, count: int, is_reloaded: bool) -> None:
     async with running(tmp_path) as bus:
         await send(bus, WRONG)

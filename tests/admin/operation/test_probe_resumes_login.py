@@ -11,6 +11,7 @@ from support.users import SECTIONS, bearer
 
 
 @pytest.mark.parametrize(("path", "name"), [("/probe", "t0"), ("/probe", "erp"), ("/resume", "erp")])
+@pytest.mark.soak(ci_step=3)
 async def test_a_good_probe_or_the_resume_of_the_connection_resumes_all(tmp_path: Path, path: str, name: str) -> None:
     async with open_erp(tmp_path) as erp:
         text = erp.write_config(login='connection = "erp"').read_text().replace(erp.url, "")

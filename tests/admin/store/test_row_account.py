@@ -69,6 +69,7 @@ async def account(bus, uid):
 
 
 @pytest.mark.parametrize(("options", "encrypt"), [("", False), (", size = 4", False), (", size = 4", True)])
+@pytest.mark.soak(ci_step=3)
 async def test_each_row_is_counted_once_for_two_targets(tmp_path, options, encrypt):
     async with running(tmp_path, options, '["db", "copy"]', encrypting(CONFIG, tmp_path) if encrypt else CONFIG) as bus:
         await act(bus, "/pause", scope="target", name="copy")

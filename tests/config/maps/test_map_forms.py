@@ -75,6 +75,7 @@ def project(tmp_path: Path) -> Make:
         ("""{ set = { "body.rows" = { text = "0100" } } }""", "", {"id": "R", "rows": "0100"}),
     ],
 )  # fmt: skip
+@pytest.mark.soak(ci_step=3)
 def test_a_form_gives_its_result_without_a_warning(project: Make, step: str, maps: str, result: Any) -> None:
     made = project(maps, step)
     assert (made.check(), made.send(ROWS)) == ("", result)

@@ -89,6 +89,7 @@ async def test_a_type_of_the_column_does_not_stop_the_bus() -> None:
         f"{ENRICH}, {GATHER}",
     ],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_a_message_that_sends_the_whole_row_is_held(steps: str) -> None:
     assert await find_sent(f"{READ}, {steps}") == ["good", "small"]
 

@@ -58,6 +58,7 @@ async def send_codes(text: str, keys: list[Any], codes: list[str]) -> list[str]:
 
 
 @pytest.mark.parametrize("way", WAYS)
+@pytest.mark.soak(ci_step=5)
 async def test_only_a_key_that_may_have_lost_its_zeros_is_held(way: str) -> None:
     keys = [1067, 50667, "5020", 4109, "04109"]
     held, *others = await send_codes(WAYS[way], keys, ["01067", "1067", "04109", "01069", "05020"])

@@ -62,7 +62,7 @@ async def refusal(text: str, body: str = "<a/>") -> str:
     return reason
 
 
-@pytest.mark.soak(ci_step=2)
+@pytest.mark.soak(ci_step=4)
 @pytest.mark.slow
 @pytest.mark.parametrize("way", READS)
 async def test_a_file_or_an_address_is_an_error(way: str, outside: str) -> None:

@@ -85,6 +85,7 @@ async def open_admin(folder: Path, text: str) -> AsyncIterator[tuple[Harness, An
     ],
     ids=["429", "503", "absurd time", "with a limit", "batches"],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_a_backlog_waits_for_the_time_that_the_target_asks_for(target: str, refusal: str, seconds: int) -> None:
     async with open_harness(config_text(f'memory = "crm"\n{target}')) as bus:
         crm = bus.targets["crm"]
@@ -228,6 +229,7 @@ async def test_a_locked_record_holds_no_other_back() -> None:
     ['oauth2 = "URL"\nid = "esb"\nsecret = "secret:pw"', 'login = "POST URL"\njson = { password = "{secret:pw}" }'],
     ids=["token endpoint", "login call"],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_the_failure_of_a_login_provider_is_remembered_for_all_deliveries(
     login: str, failure: bytes, seconds: int, tmp_path: Path
 ) -> None:
@@ -249,6 +251,7 @@ async def test_the_failure_of_a_login_provider_is_remembered_for_all_deliveries(
     [("550 5.4.5 Daily user sending limit exceeded", CONCURRENCY), ("421 4.7.0 Try again later", BACKLOG // 2)],
     ids=["quota", "service not available"],
 )
+@pytest.mark.soak(ci_step=2)
 async def test_a_mail_server_that_takes_no_mail_holds_the_backlog_back(refusal: str, most_attempts: int) -> None:
     async with smtp_server() as box:
         box.refusals = {"ann@example.org": refusal}

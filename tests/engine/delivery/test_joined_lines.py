@@ -105,6 +105,7 @@ async def joined(folder: Path, target: str, steps: str, bodies: Sequence[bytes],
 @pytest.mark.slow
 @pytest.mark.parametrize("target", TARGETS)
 @pytest.mark.parametrize("way", WAYS)
+@pytest.mark.soak(ci_step=5)
 async def test_bodies_are_joined_by_their_format(tmp_path: Path, target: str, way: str) -> None:
     steps, bodies, expected = WAYS[way]
     assert await joined(tmp_path, target, steps, bodies, len(expected)) == (expected, False)

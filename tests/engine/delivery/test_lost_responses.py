@@ -50,6 +50,7 @@ async def states(bus):
     ],
     ids=["lost", "502", "520", "default", "may repeat", "503", "521", "classes", "read"],
 )
+@pytest.mark.soak(ci_step=4)
 async def test_a_write_that_may_have_been_done_is_parked(tmp_path, text, first, parks):
     async with peer(first) as there, run(tmp_path, text, there) as bus:
         await bus.send("r", b"{}")
@@ -135,6 +136,7 @@ async def test_a_group_that_parks_goes_on_with_its_other_member(tmp_path):
     ],
     ids=["page", "json", "long page", "edited", "no ok", "ok without evidence", "other page"],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_a_release_sends_nothing_if_ok_accepts_the_stored_response(tmp_path, response, ok, is_edited, is_sent):
     text = POST + PARK
     async with peer(answer(204), response, answer(200, "Thank you")) as there:

@@ -98,6 +98,7 @@ async def test_the_member_of_a_group_is_known_after_a_crash_while_other_targets_
     [(ALONE, 0, 0), (IN_BATCH, 0, 0), (IN_GROUP, 1, 0), (ALONE.replace('retry = "careful"', ""), 1, 2)],
     ids=["alone", "in a batch", "at a member", "as a suspect"],
 )
+@pytest.mark.soak(ci_step=4)
 async def test_a_delivery_waits_while_the_journal_cannot_grow(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, text: str, free: int, crashes: int
 ) -> None:

@@ -48,6 +48,7 @@ def count_attempts(bus: Harness, host: bytes) -> int:
     ],
     ids=["login", "rejections", "circuit", "unknown outcomes"],
 )
+@pytest.mark.soak(ci_step=4)
 async def test_a_failing_host_is_held_back_alone(answer: str, keys: str, failures: int, is_kept: bool) -> None:
     async with open_harness(config_text(BY_HOST + keys)) as bus:
         crm = bus.targets["crm"]

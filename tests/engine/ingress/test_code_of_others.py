@@ -151,6 +151,7 @@ def test_each_hook_is_tried_or_takes_no_part_in_planning() -> None:
 
 @pytest.mark.parametrize("is_marked", [False, True], ids=["unmarked", "marked"])
 @pytest.mark.parametrize(("kind", "place"), [(kind, place) for kind, places in PLACES.items() for place in places])
+@pytest.mark.soak(ci_step=5)
 async def test_only_marked_code_follows_a_slow_body_into_a_thread_r18(
     kind: str, place: str, is_marked: bool, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -186,7 +187,7 @@ async def test_a_blocking_step_of_a_following_route_takes_no_unmarked_code_into_
     assert 'route "r" hands messages to a blocking step' in caplog.text and 'route "next" hands' not in caplog.text
 
 
-@pytest.mark.soak(ci_step=3)
+@pytest.mark.soak(ci_step=7)
 @pytest.mark.parametrize("count", [1, 2])
 @pytest.mark.parametrize("slow_at", [2, 4], ids=["slow before", "slow after"])
 async def test_a_function_is_called_once_for_a_slow_body_and_no_line_is_logged_twice_r18(

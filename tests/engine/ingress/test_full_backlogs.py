@@ -33,6 +33,7 @@ def route(to: str, source: str = 'memory = "r"', steps: str = "") -> str:
 
 
 @pytest.mark.parametrize("to", [CHOICE, CASES, FILTERS, HANDOVER], ids=["choice", "cases", "filters", "handover"])
+@pytest.mark.soak(ci_step=4)
 async def test_a_shared_queue_goes_on_until_the_outbox_is_half_full(to: str) -> None:
     async with open_harness(HEAD + route(to)) as bus:
         for _ in range(19):

@@ -73,6 +73,7 @@ async def request(harness, value, method="GET", body=b""):
 
 
 @pytest.mark.parametrize("route", ROUTES.values(), ids=ROUTES)
+@pytest.mark.soak(ci_step=3)
 async def test_a_refused_value_gives_400_only_to_the_caller_who_has_sent_it(tmp_path, route):
     async with open_shop(tmp_path, MOCK, route, is_real=False) as harness:
         harness.targets["credit"].answer(*[Rejected("no number").with_invalid_values("abc") for _ in range(2)])
@@ -96,6 +97,7 @@ UNSENT = {
 
 
 @pytest.mark.parametrize(("target", "given", "values"), UNSENT.values(), ids=UNSENT)
+@pytest.mark.soak(ci_step=3)
 async def test_a_value_of_which_no_request_can_be_made_gives_400(tmp_path, target, given, values):
     async with open_shop(tmp_path, target, asking(given)) as harness:
         assert {value: (await request(harness, value)).status for value in values} == dict.fromkeys(values, 400)
@@ -114,6 +116,7 @@ FAULTS_OF_OTHERS = {
 
 
 @pytest.mark.parametrize("route", FAULTS_OF_OTHERS.values(), ids=FAULTS_OF_OTHERS)
+@pytest.mark.soak(ci_step=4)
 async def test_a_fault_of_the_configuration_or_of_a_partner_gives_502(tmp_path, route):
     async with open_shop(tmp_path, SOAP.format("PlaceOrder"), route) as harness:
         assert (await request(harness, "abc")).status == 502
@@ -153,6 +156,7 @@ async def statuses(folder, server, statement, values):
     ],
     ids=["integer", "uuid", "date", "text", "limit", "stored value", "wrong statement"],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_postgresql_refuses_a_callers_value_or_its_own(tmp_path, postgresql, monkeypatch, statement, expected):
     monkeypatch.setenv("DB_PASSWORD", PASSWORD)
     assert await statuses(tmp_path, postgresql, statement, expected) == list(expected.values())
@@ -202,6 +206,7 @@ POSTS = {
 
 
 @pytest.mark.parametrize(("steps", "to", "body", "part"), POSTS.values(), ids=POSTS)
+@pytest.mark.soak(ci_step=5)
 async def test_a_writing_request_gets_400_for_its_own_value_if_nothing_is_written(tmp_path, steps, to, body, part):
     server = sqlite_file(tmp_path / "shop.db")
     server.run("CREATE TABLE t (n int)")

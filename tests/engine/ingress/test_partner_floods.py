@@ -104,6 +104,7 @@ async def test_only_the_caller_with_the_flood_is_refused() -> None:
 
 
 @pytest.mark.parametrize("steps", ["", SPLIT], ids=["whole", "split"])
+@pytest.mark.soak(ci_step=2)
 async def test_partners_take_turns_at_a_target_that_is_ordered_by_partner(steps: str) -> None:
     async with partners('order_by = "{header.partner}"\nconcurrency = 1', steps=steps) as bus:
         await flood(bus, "acme", most=10)

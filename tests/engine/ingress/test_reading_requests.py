@@ -84,7 +84,7 @@ async def count_left(harness):
 
 
 @each_route
-@pytest.mark.soak(ci_step=3)
+@pytest.mark.soak(ci_step=6)
 async def test_a_target_that_is_down_gives_503_at_once_and_the_result_when_it_is_back(tmp_path, route, caplog):
     async with open_shop(tmp_path, route) as harness:
         harness.targets["price"].answer("503", REFUSED, REFUSED, FOUND)
@@ -102,6 +102,7 @@ async def test_a_target_that_is_down_gives_503_at_once_and_the_result_when_it_is
 
 
 @pytest.mark.parametrize("name", [name for name in ROUTES if name != "ask"])
+@pytest.mark.soak(ci_step=3)
 async def test_a_target_that_hangs_gives_504(tmp_path, name):
     async with open_shop(tmp_path, ROUTES[name].replace("5s", "4s")) as harness:
         released = asyncio.Event()
@@ -130,6 +131,7 @@ async def test_a_paused_target_gives_503_and_does_not_get_the_request_later(tmp_
 
 
 @each_route
+@pytest.mark.soak(ci_step=5)
 async def test_a_refused_request_gives_502_and_leaves_nothing_to_release(tmp_path, route, caplog):
     async with open_shop(tmp_path, route) as harness:
         harness.targets["price"].answer("422")
@@ -186,7 +188,7 @@ async def test_a_step_that_can_do_without_a_target_goes_on(tmp_path):
     ],
     ids=["POST", "also writes", "sends a GET for its effect", "once", "late", "taps its result", "refers to its body"],
 )
-@pytest.mark.soak(ci_step=3)
+@pytest.mark.soak(ci_step=6)
 async def test_any_other_request_gets_202_and_is_carried_out(tmp_path, route, method):
     async with open_shop(tmp_path, route) as harness:
         flow = harness.bus.outbound.lanes["price"].flow

@@ -158,6 +158,7 @@ SCRIPTS = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("script", "arrived", "held"), SCRIPTS.values(), ids=SCRIPTS)
+@pytest.mark.soak(ci_step=3)
 async def test_a_returned_message_arrives_once_or_is_held_and_a_twin_is_never_dropped(
     spool, tmp_path, script, arrived, held
 ):

@@ -266,6 +266,7 @@ async def test_the_cleanup_of_garbage_is_never_given_up_r18(cause: str) -> None:
 
 @pytest.mark.parametrize("size", [0, 300_000], ids=["slow bodies", "large bodies"])
 @pytest.mark.parametrize(("route", "together"), [("r", 1), ("plugin", 2), ("to-plugin", 2)])
+@pytest.mark.soak(ci_step=5)
 async def test_a_route_computes_in_one_thread_unless_a_step_may_work_without_the_interpreter_lock(
     route: str, together: int, size: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -68,6 +68,7 @@ async def test_a_missing_right_pauses_only_its_use(erp: Erp, count: int) -> None
 @pytest.mark.parametrize(
     ("login", "count"), [(AUTH, 2), ('auth = "key"', 6), ('headers = { Authorization = "Bearer {secret:erp}" }', 6)]
 )
+@pytest.mark.soak(ci_step=3)
 async def test_a_use_that_was_never_refused_is_tried_after_refused_paths(erp: Erp, login: str, count: int) -> None:
     erp.token = "first-token"
     erp.closed = dict.fromkeys(NAMES[:count], 401)

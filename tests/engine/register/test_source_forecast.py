@@ -147,6 +147,7 @@ def find_paused(effects: list[str]) -> list[str]:
 
 
 @pytest.mark.parametrize("change", CHANGES)
+@pytest.mark.soak(ci_step=3)
 async def test_an_apply_pauses_the_routes_that_its_plan_names(tmp_path: Path, change: str) -> None:
     before, after, expected = CHANGES[change]
     async with start(tmp_path, whole(before)) as harness:
@@ -159,6 +160,7 @@ async def test_an_apply_pauses_the_routes_that_its_plan_names(tmp_path: Path, ch
 @pytest.mark.parametrize(
     "change", [pytest.param(name, marks=[] if name in IN_CI_AT_A_START else [pytest.mark.soak]) for name in CHANGES]
 )
+@pytest.mark.soak(ci_step=3)
 async def test_a_start_pauses_the_same_routes_and_only_once(tmp_path: Path, change: str) -> None:
     before, after, expected = CHANGES[change]
     async with start(tmp_path, whole(before)) as harness:
@@ -250,6 +252,7 @@ def folders(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.
             yield Folders(kind, server.url(first), spellings, server.url(server.folder("other")), login_for(server))
 
 
+@pytest.mark.soak(ci_step=3)
 async def test_another_folder_is_named_and_another_spelling_is_not(tmp_path: Path, folders: Folders) -> None:
     def configure(address: str) -> str:
         secret = '[secrets]\nlogin = "env:LOGIN"\n' if folders.login else ""

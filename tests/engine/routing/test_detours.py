@@ -156,6 +156,7 @@ def test_every_step_that_stops_a_message_is_a_detour():
 
 @pytest.mark.slow
 @pytest.mark.parametrize("detour", CASES)
+@pytest.mark.soak(ci_step=3)
 async def test_each_rule_gives_the_result_of_the_plain_route(detour, caplog):
     caplog.set_level(logging.INFO, "esb.steps")
     rules = {name: rule for name, rule in RULES.items() if detour.keeps_times or name not in ("delay", "expire")}
@@ -187,7 +188,7 @@ async def test_each_rule_gives_the_result_of_the_plain_route(detour, caplog):
         assert caplog.text.count("seen a") == 1
 
 
-@pytest.mark.soak(ci_step=2)
+@pytest.mark.soak(ci_step=4)
 @pytest.mark.slow
 @pytest.mark.parametrize("detour", CACHED.values(), ids=CACHED)
 async def test_a_turn_or_a_request_runs_no_step_again(detour, monkeypatch):

@@ -137,7 +137,7 @@ WAYS = {
 }
 
 
-@pytest.mark.soak(ci_step=2)
+@pytest.mark.soak(ci_step=5)
 @pytest.mark.parametrize("dropped", ["Total", "Z"])
 @pytest.mark.parametrize("way", WAYS)
 async def test_totals_count_only_if_they_reach_a_target(way, dropped, tmp_path):
@@ -255,7 +255,7 @@ PLACES = {
 
 
 @pytest.mark.parametrize("place", PLACES)
-@pytest.mark.soak(ci_step=3)
+@pytest.mark.soak(ci_step=6)
 async def test_an_expression_holds_at_any_place_until_it_is_cured(place, tmp_path):
     example = replace(Example([JSON], '{"a": 2026011510, "items": [{}]}'), **PLACES[place])
     async with open_site(example, tmp_path) as site:

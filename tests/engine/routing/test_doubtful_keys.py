@@ -59,6 +59,7 @@ async def outcomes(steps: str, to: str, value: str, *sent: Any) -> list[str]:
 
 
 @pytest.mark.parametrize("search", SEARCHES)
+@pytest.mark.soak(ci_step=5)
 async def test_a_fraction_with_other_zeros_is_held_until_a_type_decides(search: str) -> None:
     found = await outcomes(*SEARCHES[search], "body.no", "1.10", "12E3", "1.9E+1", "19.00", "19.000", 1.1, "1.2")
     assert found == ["held", "held", "found", "found", "found", "found", "other"]
@@ -66,6 +67,7 @@ async def test_a_fraction_with_other_zeros_is_held_until_a_type_decides(search: 
 
 
 @pytest.mark.parametrize("search", SEARCHES)
+@pytest.mark.soak(ci_step=5)
 async def test_a_key_that_is_nearly_found_is_held_and_an_unknown_one_is_not(search: str) -> None:
     held = ["de", " De", "4006381333931", 4006381333931]
     found = await outcomes(*SEARCHES[search], "body.no", *held, "DE", "m", "M", "fr", "5006381333931")
@@ -92,6 +94,7 @@ async def test_a_prefix_in_another_letter_case_is_held(search: str) -> None:
         ("{ set = { 'body.g' = 'size(body.no.groupBy(x, x.k))' } }, { split = 'body.no' }", "found"),
     ],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_items_without_a_key_are_held_only_if_they_become_one_message(steps: str, expected: str) -> None:
     items = [{"k": key, "n": 1, "e": ""} for key in ("", "A", "A", None)]
     to = f"{OUT}\n[map.m]\ncount = 'size(group)'"

@@ -171,6 +171,7 @@ def drop_if(condition: str) -> str:
         (drop_if("body.state == 1 || body.stage == 1"), {'"stage": 2': "yes"}),
     ],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_a_filter_holds_an_absent_name_that_decides_and_an_if_only_beside_a_similar_one(
     step: str, ways: dict[str, str]
 ) -> None:
@@ -216,6 +217,7 @@ ITEM = {"type": "object", "properties": {"total": {"type": "number"}}}
         ),
     ],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_an_optional_field_of_a_contract_may_be_absent(steps: str, schema: object, body: str) -> None:
     bodies = [body % fields for fields in ('"total": 1', '"id": 1', '"totals": 1')]
     text = json.dumps(schema)

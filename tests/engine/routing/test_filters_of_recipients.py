@@ -50,6 +50,7 @@ async def outcome(route, head=HEAD):
     ],
     ids=["no case", "quarantine", "park", "dead"],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_a_message_is_held_as_it_is_without_the_recipient_that_drops_it(to, cases, state):
     found = await outcome(f"{cases}\nto = [{to}]")
     assert found[0][0] == state
@@ -82,6 +83,7 @@ async def test_such_a_message_is_delivered_when_it_has_a_case():
     ],
     ids=["own to", "later case", "parking case", "only case", "twice", "in a case", "changed", "slip"],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_a_step_that_also_drops_for_other_recipients_holds_the_message(route, is_held):
     unseen_filter = route.replace(FILTER, DROPS_BAD)
     (state, _), targets, notices = await outcome(unseen_filter, HEAD.replace(FILTER, DROPS_BAD))

@@ -54,6 +54,7 @@ async def book(steps: str) -> tuple[list[int], str]:
         IN_BODY + ', { map = "booking" }',
     ],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_an_item_of_the_first_page_is_used(steps: str) -> None:
     assert await book(steps) == ([2], "")
 
@@ -73,6 +74,7 @@ async def test_an_item_of_the_first_page_is_used(steps: str) -> None:
         IN_BODY + ', { set = { "body.copy" = "body.r" } }, { remove = ["body.r"] }',
     ],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_any_other_use_needs_the_whole_list(steps: str) -> None:
     rates, reason = await book(steps)
     assert not rates

@@ -198,7 +198,7 @@ WITH_DEFAULT = [pytest.param(name, True, marks=[pytest.mark.soak] if at % 3 else
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("name", "has_default"), [(name, False) for name in JOINING] + WITH_DEFAULT)
-@pytest.mark.soak(ci_step=3)
+@pytest.mark.soak(ci_step=6)
 async def test_an_empty_key_is_explained_unless_it_has_a_default(name: str, has_default: bool) -> None:
     field = "item.k" if name.startswith(("by", "groupBy", "distinctBy")) else "body.k"
     default = '"none"' if name in ("lookup", "enrich") else '""'
@@ -253,6 +253,7 @@ ANY_OF = User(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("spellings", [HUNDREDS, NO_VALUES])
+@pytest.mark.soak(ci_step=2)
 async def test_all_spellings_of_a_key_choose_the_same_member(spellings: list[str | None]) -> None:
     async with open_harness(ANY_OF.config(), files=FILES) as bus:
         await send_all(bus, spellings)
@@ -357,6 +358,7 @@ HANDOVER = User(
 @pytest.mark.slow
 @pytest.mark.parametrize("stored", [[], ['"1.10"', '"100"']])
 @pytest.mark.parametrize("user", [HANDOVER, *(user for name, user in USERS.items() if name.startswith("once"))])
+@pytest.mark.soak(ci_step=3)
 async def test_declared_codes_are_different_keys_and_a_key_from_before_stops_its_repeat(
     user: User, stored: list[str]
 ) -> None:

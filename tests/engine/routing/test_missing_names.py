@@ -128,7 +128,7 @@ do = [{{ read = '{format}'{read} }}, {construct[0]}]
         yield Route(bus, format, text)
 
 
-@pytest.mark.soak(ci_step=4)
+@pytest.mark.soak(ci_step=9)
 @pytest.mark.parametrize("name", CONSTRUCTS)
 @pytest.mark.parametrize("format", ["json", "xml"])
 async def test_another_letter_case_holds_the_message(name: str, format: str) -> None:

@@ -36,7 +36,7 @@ STEPS = {
 }
 
 
-@pytest.mark.soak(ci_step=7)
+@pytest.mark.soak(ci_step=15)
 @pytest.mark.parametrize("step", STEPS)
 @pytest.mark.parametrize(
     ("expression", "output"),

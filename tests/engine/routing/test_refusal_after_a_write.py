@@ -85,5 +85,6 @@ async def test_a_message_that_may_have_written_is_held(steps: str, answers: dict
         (SAGA, {"bank": "422"}),
     ],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_a_message_that_has_left_no_change_is_refused(steps: str, answers: dict[str, Reply | str]) -> None:
     assert await refuse(steps, answers) == (422, "dropped")

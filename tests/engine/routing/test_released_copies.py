@@ -36,6 +36,7 @@ JOBS = {
 
 
 @pytest.mark.parametrize(("steps", "body"), JOBS.values(), ids=JOBS)
+@pytest.mark.soak(ci_step=3)
 async def test_a_released_copy_equals_one_that_has_never_failed(steps, body):
     text = CONFIG.replace("STEPS", steps)
     async with open_harness(text.replace("FAULT", FAULT)) as bus:

@@ -298,6 +298,7 @@ ITEMS = [{"v": "a"}, {"v": "b"}]
     ],
 )
 @pytest.mark.slow
+@pytest.mark.soak(ci_step=5)
 async def test_a_sender_and_a_repeat_learn_at_once_that_all_parts_of_the_message_were_set_aside_r6(
     wanted: str, steps: str
 ) -> None:

@@ -73,6 +73,7 @@ def reached(bus):
         ('match = "all"', {"country": "DE", "zip": "01067", "kg": 31}, ["leipzig", "hamburg"]),
     ],
 )
+@pytest.mark.soak(ci_step=4)
 async def test_the_conditions_choose_the_row(more, fields, expected):
     async with running(WHEN, DEPOTS, more) as bus:
         state, _ = await send(bus, **fields)

@@ -41,6 +41,7 @@ JOBS = {
     ],
     ids=["waived", "other doubt", "ended"],
 )
+@pytest.mark.soak(ci_step=4)
 async def test_only_its_own_waiver_ends_a_hold(doubt, waiver, held):
     route, bodies = JOBS[doubt]
     async with open_harness(CONFIG.replace("ROUTE", route) + waiver.replace("DOUBT", doubt)) as bus:
@@ -53,6 +54,7 @@ async def test_only_its_own_waiver_ends_a_hold(doubt, waiver, held):
 
 
 @pytest.mark.parametrize("doubt", JOBS)
+@pytest.mark.soak(ci_step=3)
 async def test_a_held_item_gives_the_waiver_that_ends_its_hold(doubt):
     route, bodies = JOBS[doubt]
     config = CONFIG.replace("ROUTE", route).partition("[[waive]]")[0]

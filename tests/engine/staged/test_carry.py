@@ -108,6 +108,7 @@ async def test_a_message_carries_the_envelope_of_its_own_batch(between: str, car
     ],
     ids=["json", "absent", "yaml", "msgpack", "xml", "hl7"],
 )
+@pytest.mark.soak(ci_step=5)
 async def test_fields_around_the_parts_are_found_without_reading_the_body_into_memory(
     codec: type, read: str, body: bytes | str, path: str, carry: str, expected: list[Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:  # fmt: skip

@@ -60,6 +60,7 @@ async def held_nights(harness, *texts, is_file=True):
     ],
     ids=["csv", "parts", "json", "xml", "csv without split", "json without split"],
 )
+@pytest.mark.soak(ci_step=5)
 async def test_a_file_without_rows_after_files_with_rows_is_held_each_time(tmp_path, format, split, rows, empty):
     async with open_shop(tmp_path, format=format, split=split) as harness:
         assert await held_nights(harness, rows, empty, empty, rows, empty) == [False, True, True, False, True]

@@ -89,6 +89,7 @@ async def port() -> AsyncIterator[int | None]:
 
 
 @pytest.mark.parametrize("step", LOOKUPS)
+@pytest.mark.soak(ci_step=5)
 async def test_expected_misses_are_no_failures(step: str) -> None:
     async with open_harness(config_of(step)) as bus:
         await look_up(bus, FOUND, 404, 410, 404, 404)
@@ -134,6 +135,7 @@ async def test_a_target_keeps_its_own_rule_for_404(rule: str, state: str, port: 
 
 @pytest.mark.parametrize("method", ["GET", "POST"])
 @pytest.mark.parametrize("option", ['negative = "1h"', 'items = "body.rows"'])
+@pytest.mark.soak(ci_step=3)
 async def test_a_wrong_url_drops_no_message(method: str, option: str) -> None:
     text = config_of(f'enrich = "crm", {option}, miss = {{ drop = "unknown" }}').replace("GET", method)
     async with open_harness(text.replace("customers", "costumers")) as bus:
@@ -156,6 +158,7 @@ async def test_a_response_above_max_reply_is_no_silent_miss(step: str, port: int
 
 
 @pytest.mark.parametrize("step", [*LOOKUPS, *CALLS, 'ask = "crm", missing = "drop"'])
+@pytest.mark.soak(ci_step=4)
 async def test_esb_holds_a_refused_lookup_and_a_release_asks_again(step: str) -> None:
     async with open_harness(config_of(step)) as bus:
         await look_up(bus, 403)
@@ -176,6 +179,7 @@ async def test_a_refused_search_creates_nothing() -> None:
 
 @pytest.mark.parametrize("step", [NULL, *CALLS])
 @pytest.mark.parametrize("answers", [(500, 500), (404,)])
+@pytest.mark.soak(ci_step=5)
 async def test_miss_applies_if_nothing_was_refused(step: str, answers: tuple[int, ...]) -> None:
     async with open_harness(config_of(step)) as bus:
         bus.targets["crm"].answer(*answers)

@@ -117,6 +117,7 @@ def delivered(bus: Harness) -> list[Any]:
 
 
 @pytest.mark.parametrize("name", WAYS)
+@pytest.mark.soak(ci_step=4)
 async def test_open_work_is_counted_and_parked_and_arrives_once_after_its_release(name: str, tmp_path: Path) -> None:
     way = WAYS[name]
     upgrade = Upgrade(tmp_path, way.steps, way.keys)
@@ -133,6 +134,7 @@ async def test_open_work_is_counted_and_parked_and_arrives_once_after_its_releas
 
 
 @pytest.mark.parametrize("first", ["source", "part"])
+@pytest.mark.soak(ci_step=2)
 async def test_a_split_whose_parts_are_half_gathered_arrives_whole_in_any_order_of_release(
     first: str, tmp_path: Path
 ) -> None:
@@ -167,6 +169,7 @@ async def test_a_group_that_gets_a_new_message_goes_on_without_a_release(tmp_pat
 
 
 @pytest.mark.parametrize("name", ["gather", "resequence", "gathered parts"])
+@pytest.mark.soak(ci_step=3)
 async def test_the_work_of_format_2_with_a_fault_that_was_only_a_warning_arrives_whole(
     name: str, tmp_path: Path
 ) -> None:

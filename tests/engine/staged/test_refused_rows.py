@@ -84,6 +84,7 @@ async def open_shop(folder, *changes, encrypt=False):
 
 @with_and_without_size
 @pytest.mark.parametrize(("fourth", "encrypt"), [(4, False), ("many", False), (4, True)])
+@pytest.mark.soak(ci_step=5)
 async def test_the_correction_of_a_refused_row_repeats_no_other_row(tmp_path, size, fourth, encrypt):
     async with open_shop(tmp_path, *size, encrypt=encrypt) as shop:
         await shop.load(1, -2, 3, fourth, 5)
@@ -157,6 +158,7 @@ async def test_a_correction_waits_if_another_target_has_the_refused_row(tmp_path
         ([UPSERT, BOTH], False),
     ],
 )
+@pytest.mark.soak(ci_step=5)
 async def test_the_next_list_is_loaded_where_every_target_overwrites(tmp_path, changes, is_loaded):
     async with open_shop(tmp_path, *changes) as shop:
         await shop.load(1, "many", 3, 4, 5)

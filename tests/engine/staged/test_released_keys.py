@@ -193,6 +193,7 @@ async def test_a_key_in_its_former_spelling_stops_a_release() -> None:
 
 
 @pytest.mark.parametrize("way", ["plain", "enrich", "split", "gather", "order_by"])
+@pytest.mark.soak(ci_step=3)
 async def test_the_key_of_the_next_route_counts_behind_a_stop(way: str) -> None:
     keys, step = WAYS[way].get("keys", "").replace(ONCE, ""), WAYS[way].get("step", "")
     async with open_harness(config(step, keys, "route:next", "once = '{message.route}'"), files=FILES) as bus:

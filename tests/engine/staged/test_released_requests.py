@@ -313,6 +313,7 @@ SALE = '{ ask = "create", with = { for = "local.customer.id" }, into = "local.sa
 @pytest.mark.parametrize(
     "text", [config_text(CUSTOMER, SALE, CONFIRM), config_text(call("a"), a=f"{CUSTOMER}, {SALE}, {CONFIRM}")]
 )
+@pytest.mark.soak(ci_step=2)
 async def test_a_choice_covers_only_the_writes_that_it_names(text: str) -> None:
     async with open_harness(text) as bus:
         uid = await refused(bus)

@@ -128,6 +128,7 @@ UNCLEAR = {
 @pytest.mark.parametrize("policy", ["", 'duplicate = "drop"'])
 @pytest.mark.parametrize("change", UNCLEAR)
 @pytest.mark.slow
+@pytest.mark.soak(ci_step=5)
 async def test_an_unclear_correction_is_parked_until_it_is_released(change: str, policy: str) -> None:
     before, again = UNCLEAR[change]
     async with open_harness(CONFIG + policy) as bus:

@@ -83,6 +83,7 @@ async def release(bus: Harness, text: str = "", box: HeldQueue = "quarantine") -
     ids=["route", "lines", "types", "brackets", "split", "array", "list", "xml"],
 )
 @pytest.mark.slow
+@pytest.mark.soak(ci_step=3)
 async def test_good_and_bad_rows_are_found_by_their_keys(text: str, body: str) -> None:
     async with open_harness(text) as bus:
         await drop(bus, body)
@@ -176,7 +177,7 @@ async def test_only_new_rows_are_gathered() -> None:
         assert [len(json.loads(body)) for body in bus.targets["erp"].bodies] == [3, 1]
 
 
-@pytest.mark.soak(ci_step=3)
+@pytest.mark.soak(ci_step=7)
 @pytest.mark.parametrize("route", ["", ONCE], ids=["no key", "once"])
 @pytest.mark.parametrize("operator_first", [False, True])
 @pytest.mark.parametrize(
@@ -257,6 +258,7 @@ async def discard_and_prune(bus: Harness) -> None:
 @pytest.mark.parametrize("is_pruned", [False, True])
 @pytest.mark.parametrize("name", ["orders.csv", ""], ids=["file", "request"])
 @pytest.mark.slow
+@pytest.mark.soak(ci_step=3)
 async def test_rows_of_a_broken_message_that_were_never_gathered_are_no_duplicates(name: str, is_pruned: bool) -> None:
     async with open_harness(config(f"{ONCE}\n{BRIEF}", after=GATHER)) as bus:
         await drop(bus, CUT_OFF, name)

@@ -150,12 +150,14 @@ WAYS = [
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("steps", "place"), WAYS)
+@pytest.mark.soak(ci_step=5)
 async def test_a_cell_keeps_its_decimal_mark(steps, place):
     assert await result([COMMA, *steps], f"{place} * 1") == "1250"
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("steps", "place"), WAYS)
+@pytest.mark.soak(ci_step=5)
 async def test_a_value_keeps_its_type(steps, place):
     first = [JSON, """{ set = { "body.rows" = '[{"qty": sample()}]' } }"""]
     assert json.loads(await result([*first, *steps], f"described({place})", "{}")) == described(typed_sample())

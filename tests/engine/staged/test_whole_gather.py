@@ -61,7 +61,7 @@ async def assert_nothing_is_left(bus: Harness) -> None:
         ([1, "x"], [0], [1]),
     ],
 )
-@pytest.mark.soak(ci_step=2)
+@pytest.mark.soak(ci_step=4)
 async def test_an_order_is_sent_once_after_its_last_repair(
     lines: list[int | str], repairs: list[int | str], expected: list[int]
 ) -> None:
@@ -158,6 +158,7 @@ def with_steps(steps: str) -> str:
         ('count = "3", when = "body.n == 3"', "", False),
     ],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_a_group_that_misses_its_last_message_is_held_until_its_release(until: str, more: str, is_held: bool):
     async with open_harness(with_steps(f'{{ gather = "all", until = {{ {until}, idle = "5s" }}{more} }}')) as bus:
         for number in (1, 2):

@@ -97,6 +97,7 @@ async def test_a_correction_keeps_the_id_of_an_unknown_outcome_until_a_person_de
 
 
 @pytest.mark.parametrize(("answer", "suffix"), [("timeout", ""), ("502", ""), ("down", ".c1"), ("503", ".c1")])
+@pytest.mark.soak(ci_step=4)
 async def test_a_refusal_does_not_clear_up_an_earlier_unknown_outcome(answer: str, suffix: str) -> None:
     async with failed_payment(answer, "409", "409") as (bus, name):
         await send_edited(bus, name)
@@ -158,6 +159,7 @@ async def test_the_page_can_send_a_correction_with_a_new_id_after_a_stored_error
         pytest.param(CONFIG, "", id="nothing"),
     ],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_a_replay_has_a_new_id_if_it_changes_the_request(text: str, suffix: str) -> None:
     async with failed_payment("402") as (bus, name):
         await bus.apply_config(text)

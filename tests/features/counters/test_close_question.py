@@ -23,6 +23,7 @@ CLOSE = ["acks", "close", "--target", "shop", "--reason", "by phone"]
 @pytest.mark.parametrize(
     ("is_terminal", "agrees", "exit_code", "left"), [(True, True, 0, 1), (True, False, 1, 2), (False, False, 0, 0)]
 )
+@pytest.mark.soak(ci_step=3)
 async def test_an_interchange_that_becomes_overdue_during_the_question_stays_open(
     monkeypatch: pytest.MonkeyPatch, is_terminal: bool, agrees: bool, exit_code: int, left: int
 ) -> None:

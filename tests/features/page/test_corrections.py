@@ -61,6 +61,7 @@ async def save_cells(bus: PageBus, name: str, *cells: str) -> None:
         ('date(body.qty, "%d.%m.%Y")', "C-5,31.02.2027,"),
     ],
 )
+@pytest.mark.soak(ci_step=5)
 async def test_the_cell_that_an_expression_fails_on_is_marked(tmp_path: Path, expression: str, row: str) -> None:
     async with open_page_bus(tmp_path, CONFIG.replace("ROW", f"n = '{expression}'")) as bus:
         name = await hold(bus, "rows", f"id,qty,note\n{row}\n")

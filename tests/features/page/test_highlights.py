@@ -107,6 +107,7 @@ async def follow_advice(bus: PageBus, item: Any, correction: object = None) -> N
 
 @pytest.mark.slow
 @pytest.mark.parametrize("case", CASES.values(), ids=CASES)
+@pytest.mark.soak(ci_step=4)
 async def test_the_list_and_the_item_highlight_only_an_action_that_ends_the_hold(tmp_path: Path, case: Case) -> None:
     async with open_causes(tmp_path) as bus:
         for target, answers in case.answers.items():

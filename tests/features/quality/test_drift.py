@@ -135,6 +135,7 @@ async def test_drift_is_in_status_until_an_operator_agrees_also_after_a_restart_
         ("id,amount,day,note", "7,,2026-03-02,n", ["body.amount is missing in 100% of messages, was 0%"]),
     ],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_the_rows_of_a_large_file_are_compared_with_those_of_the_file_before(
     header: str, row: str, news: list[str]
 ) -> None:
@@ -205,6 +206,7 @@ async def drift_counts(bus: Harness) -> list[int]:
         ('{ check = "units@1" }, ' + MAPPED, "'body.id'", True),
     ],
 )
+@pytest.mark.soak(ci_step=5)
 async def test_drift_is_a_problem_only_in_a_used_field(
     steps: str, rule: str, is_used: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -27,6 +27,7 @@ def run_sql(folder: Path, script: str) -> None:
 
 
 @pytest.mark.parametrize(("path", "allowed"), [("/replays", 9), ("/replays", 2), ("/replays", 0), ("/send-again", 0)])
+@pytest.mark.soak(ci_step=4)
 async def test_a_repeated_row_is_held_if_it_is_refused(tmp_path: Path, path: str, allowed: int) -> None:
     run_sql(tmp_path, "CREATE TABLE stock (sku TEXT PRIMARY KEY, n TEXT)")
     async with open_page_bus(tmp_path, CONFIG, real=["db"]) as bus:

@@ -32,6 +32,7 @@ def write_rows(merged: Merged) -> str:
 @pytest.mark.parametrize("pair_count", [500, pytest.param(5000, marks=pytest.mark.soak)])
 @pytest.mark.parametrize("is_upload", [False, True], ids=["grid", "upload"])
 @pytest.mark.parametrize("options", [CONDITIONS, {"key": "postcode"}], ids=["conditions", "lookup"])
+@pytest.mark.soak(ci_step=3)
 def test_random_pairs_of_edits_are_merged_rightly_and_few_ask(options: dict, is_upload: bool, pair_count: int) -> None:
     table = open_table(options)
     asking = 0

@@ -107,6 +107,7 @@ def stored_plant(file: Path) -> int:
 
 
 @pytest.mark.parametrize("name", ["plants.csv", pytest.param("plants.xlsx", marks=pytest.mark.libreoffice)])
+@pytest.mark.soak(ci_step=2)
 async def test_a_wrong_plant_is_corrected_approved_sent_and_undone(browser: Browser, tmp_path: Path, name: str) -> None:
     port, file = free_port(), tmp_path / "lookups" / name
     write_tables(tmp_path)

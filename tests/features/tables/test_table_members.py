@@ -155,6 +155,7 @@ sys.addaudithook(kill_at_rename)
 
 @pytest.mark.parametrize(("renamed", "plant"), [(".plants.csv.part", "Bonn"), (".last-good.part", "Ulm")])
 @pytest.mark.slow
+@pytest.mark.soak(ci_step=2)
 async def test_a_process_that_is_killed_in_an_apply_has_the_old_or_the_new_table(tmp_path, renamed, plant):
     text = CONFIG.format(group="shop").replace("[bus]", '[bus]\nplugins = "local"')
     write_config(tmp_path, text, {**FILES, "local/kill.py": KILL})

@@ -38,6 +38,7 @@ async def test_an_undo_takes_a_change_that_was_rolled_back_out_of_the_file(tmp_p
 
 
 @pytest.mark.parametrize("is_older", [False, True])
+@pytest.mark.soak(ci_step=2)
 async def test_a_rolled_back_row_returns_neither_with_a_draft_nor_with_a_deployment(tmp_path, is_older):
     file = tmp_path / "lookups/plants.csv"
     async with open_table_bus(tmp_path) as tables:

@@ -77,6 +77,7 @@ async def test_a_corrected_file_stays_held_and_its_release_warns(tmp_path, text)
 @pytest.mark.parametrize(
     ("rows", "path"), [("4,B 5,K 6,B", "in/day.csv"), ("1,B 5,K 6,B", "in/day.csv"), (CORRECTED, "other/day.csv")]
 )
+@pytest.mark.soak(ci_step=3)
 async def test_another_file_of_the_same_name_does_not_hold_it(tmp_path, rows, path):
     async with open_table_bus(tmp_path, CONFIG) as tables:
         await send(tables, MONDAY)

@@ -108,6 +108,7 @@ BRANCHES = {
 
 
 @pytest.mark.parametrize("name", BRANCHES)
+@pytest.mark.soak(ci_step=4)
 async def test_the_button_for_a_branch_reads_the_other_one(name: str) -> None:
     schema, rules, content, wanted = BRANCHES[name]
     bench = Bench(schema, rules)

@@ -128,6 +128,7 @@ def test_each_shipped_session_counts_returns_unless_its_broker_has_no_limit():
         assert {"counts_returns", "returns_of", "take_unfetched", "report_wait"} <= vars(kind).keys(), kind
 
 
+@pytest.mark.soak(ci_step=4)
 async def test_restarts_and_pauses_of_a_full_bus_do_not_use_up_the_deliveries(broker, tmp_path):
     await fill(broker, source := await broker.create(), tmp_path)
     for _ in range(2):
@@ -170,6 +171,7 @@ async def test_stops_of_a_source_with_a_limit_do_not_use_up_the_deliveries(artem
 
 
 @pytest.mark.parametrize(("max_receives", "returns"), [(1, 0), (2, 1)])
+@pytest.mark.soak(ci_step=2)
 async def test_a_notification_at_its_last_receive_is_stored_although_the_backlog_is_full(
     moto, tmp_path, max_receives, returns
 ):

@@ -79,6 +79,7 @@ async def test_the_order_holds_across_subfolders(tmp_path: Path, kind: str, orde
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", FILE_SOURCES)
+@pytest.mark.soak(ci_step=3)
 async def test_a_newer_file_waits_until_an_older_one_has_settled(tmp_path: Path, kind: str) -> None:
     async def pass_time(seconds: int) -> None:
         for step in (0, seconds):
@@ -100,6 +101,7 @@ async def test_a_newer_file_waits_until_an_older_one_has_settled(tmp_path: Path,
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["file", "sftp"])
+@pytest.mark.soak(ci_step=2)
 async def test_an_older_file_that_holds_up_others_is_named(tmp_path: Path, kind: str) -> None:
     clock, growing = SteppedClock(), tmp_path / "server/in" / BY_AGE[0]
     async with folder_of(kind, tmp_path) as (place, put):
@@ -158,6 +160,7 @@ class ShownProblems(SourceProblems):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", UPLOAD_SOURCES)
+@pytest.mark.soak(ci_step=4)
 async def test_a_file_that_ends_within_a_line_settles_longer_and_keeps_its_turn(tmp_path: Path, kind: str) -> None:
     async def settle() -> None:
         await until_called(EndWait, "report", 2)

@@ -53,6 +53,7 @@ async def read(docs, name, options='name = "{body}"', miss='"error"'):
         ("a.pdf", b"%PDF\xff", "base64 = true", "JVBERv8="),
     ],
 )
+@pytest.mark.soak(ci_step=4)
 async def test_a_file_is_read_as_it_was_saved_and_stays(docs, name, content, option, found):
     (docs / name).parent.mkdir(exist_ok=True)
     (docs / name).write_bytes(content)
@@ -86,6 +87,7 @@ async def test_a_missing_file_is_a_miss_but_a_missing_folder_is_an_outage(docs):
     "name",
     ["../routes.toml", "/routes.toml", ".hidden", "", "link", "out/routes.toml", "pipe", "sub", "large", "bytes"],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_no_other_content_is_given(docs, name):
     (docs / ".hidden").write_text("x")
     (docs / "link").symlink_to("../routes.toml")

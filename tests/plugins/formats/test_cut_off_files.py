@@ -38,6 +38,7 @@ MESSAGES = ', { split = "body.messages" }'
     ],
     ids=range(9),
 )
+@pytest.mark.soak(ci_step=4)
 async def test_the_last_part_is_held(
     steps: str, body: str, about: dict[str, bool], sent: int, held: int, caplog: pytest.LogCaptureFixture
 ) -> None:

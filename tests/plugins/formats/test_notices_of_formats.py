@@ -38,6 +38,7 @@ async def outcome(steps: str, body: str | bytes, **about: object) -> bytes:
         (', null = "N"', r"\\N", rb"\\N"),
     ],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_a_lone_escape(options: str, cell: str, sent: bytes, split: str) -> None:
     body = await outcome(f"{{ read = {ESCAPED}{options} }}{split}{JSON}", f"id,name\n1,{cell}\n")
     assert sent in body

@@ -86,6 +86,7 @@ async def test_foot_ends_the_hold(foot):
         ("kind;n\nstart;1\nend;2\nstart;3\nend;4", False),
     ],
 )
+@pytest.mark.soak(ci_step=7)
 async def test_which_last_lines_look_like_totals(text, is_totals):
     assert len(await held_reasons(text)) == is_totals
 

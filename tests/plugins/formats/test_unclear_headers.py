@@ -56,6 +56,7 @@ def file_of(text, form):
         ('{ split = "rows" }, { map = "line", into = "body.more" }', "body.id", False),
     ],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_a_file_is_read_if_its_route_certainly_needs_no_unclear_column(form, steps, value, is_read):
     async with open_harness(CONFIG.replace("FORM", form).replace("STEPS", steps).replace("VALUE", value)) as harness:
         await harness.send("stock", file_of("unit,,id,unit\nkg,7,id,g\n", form))

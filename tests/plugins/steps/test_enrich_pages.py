@@ -134,6 +134,7 @@ GRAPHQL = 'items = "body.nodes", cursor = "body.hasNextPage ? body.endCursor : n
         (by_xml, 'items = "body.Rows.Row", page = "page", first = 1', "GET URL/rows", 4),
     ],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_the_items_of_all_pages_are_one_list(habit, options, call, requests):
     async with asking(habit, enrich(options), call=call) as (bus, api, uid):
         assert (await fate(bus, uid))[0] == "done"
@@ -168,6 +169,7 @@ def second_page(response):
         (lambda _: {"data": ROWS, "has_more": True}, f"{NUMBERS}, first = 1", "has_more"),
     ],
 )
+@pytest.mark.soak(ci_step=4)
 async def test_a_list_that_is_not_whole_holds_the_message_whatever_miss_says(habit, options, reason):
     async with asking(habit, enrich(f"{options}, miss = []")) as (bus, _, uid):
         state, text = await fate(bus, uid)
@@ -356,6 +358,7 @@ def until_page(last):
     ("last", "more", "rows"), [(1, "", None), (2, "", None), (3, "", 5), (1, ", repeats = true", 2)]
 )
 @pytest.mark.parametrize("first", ["", ", first = 1"])
+@pytest.mark.soak(ci_step=3)
 async def test_a_repeated_page_ends_the_list_only_if_it_is_short_or_the_step_says_so(last, more, rows, first):
     async with asking(until_page(last), enrich(NUMBERS + first + more)) as (bus, _, uid):
         assert lists(bus) == ([] if rows is None else [ROWS[:rows]])

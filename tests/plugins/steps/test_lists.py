@@ -118,6 +118,7 @@ def test_each_format_is_tried() -> None:
 
 
 @pytest.mark.parametrize("name", FORMATS)
+@pytest.mark.soak(ci_step=4)
 async def test_arrays_gives_a_list_for_none_one_and_two_items(name: str) -> None:
     path, field, bodies = FORMATS[name]
     steps = f'{{ read = "{name}", arrays = ["{path}[*]"] }}, {{ map = "m" }}, {TO_JSON}'
@@ -268,6 +269,7 @@ async def test_one_name_in_two_namespaces_needs_prefixes() -> None:
         "cii-d16b/CrossIndustryInvoice_100pD16B.xsd",
     ],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_public_documents_come_back_valid_and_with_their_values(corpora: Path, schema: str) -> None:
     folder = corpora.parent / "mapping" / "schemas"
     if not folder.is_dir():
@@ -331,6 +333,7 @@ async def test_arrays_gives_a_list_of_a_response_one_form(step: str, more: str, 
         (" <b>1</b> <i>2</i> ", "", 0),
     ],
 )
+@pytest.mark.soak(ci_step=4)
 async def test_a_space_between_elements_is_not_lost_in_silence(
     steps: str, content: str, option: str, held: int
 ) -> None:

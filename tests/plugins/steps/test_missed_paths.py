@@ -66,6 +66,7 @@ PATHS = {
 
 
 @pytest.mark.parametrize(("paths", "format", "body", "holds"), PATHS.values(), ids=PATHS)
+@pytest.mark.soak(ci_step=3)
 async def test_only_a_name_that_no_path_covers_holds(paths: list[str], format: str, body: str, holds: bool) -> None:
     async with open_route(f'{{ hash = {json.dumps(paths)} }}, {{ write = "{format}" }}', format) as bus:
         assert await is_held(bus, body) == holds

@@ -165,6 +165,7 @@ HL7 = "MSH|^~\\&|A|B|C|D|20260101||ADT^A40|1|P|2.5\rPID|1||11||Ann^Meyer~Ann^Rot
         ("hl7", "body.PID-5", HL7 + HL7, 10),
     ],
 )
+@pytest.mark.soak(ci_step=4)
 async def test_a_path_reaches_every_repetition(
     tmp_path: Path, format: str, path: str, content: str, count: int
 ) -> None:

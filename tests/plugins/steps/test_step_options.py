@@ -102,6 +102,7 @@ async def test_a_step_obeys_if_and_bad(name: str, caplog: pytest.LogCaptureFixtu
         'fetch_body = true, by = "{body.s}"',
     ],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_bad_applies_to_a_step_that_runs_from_the_store(step: str) -> None:
     do = f'{{ read = "json" }}, {{ {step}, bad = "BAD" }}'
     assert re.search("(?s)out got 1.*noted", await result(do.replace("BAD", "note")))

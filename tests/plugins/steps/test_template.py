@@ -112,6 +112,7 @@ async def test_a_field_of_hl7_keeps_its_components_under_the_separators_of_the_t
         (inline("hl7", "MSH|^~\\&|{body.x}&B"), {"1": "a", "2": "b"}, "cannot be used in a string"),
     ],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_a_value_that_does_not_fit_quarantines_the_message(step: str, value: Any, reason: str) -> None:
     (result,) = await made(step, {"x": value})
     assert isinstance(result, str) and reason in result

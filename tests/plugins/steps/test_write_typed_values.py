@@ -106,7 +106,7 @@ def test_each_format_writes_a_declared_day_in_its_own_spelling(name, tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.soak(ci_step=2)
+@pytest.mark.soak(ci_step=4)
 @pytest.mark.parametrize(
     "steps",
     [

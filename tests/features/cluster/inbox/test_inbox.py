@@ -362,6 +362,7 @@ async def test_a_home_that_hung_stores_each_message_once_and_carries_out_no_refu
 
 
 @pytest.mark.parametrize("fault", ["cut", "silence"])
+@pytest.mark.soak(ci_step=2)
 async def test_a_key_that_both_nodes_accepted_is_held_after_the_home_was_cut_off(
     fault: str, group: Group, broker: Rabbit, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -670,6 +671,7 @@ async def test_an_inbox_that_was_emptied_while_its_sender_was_down_is_no_loss(
 
 
 @pytest.mark.parametrize("is_upgraded", [True, False])
+@pytest.mark.soak(ci_step=2)
 async def test_a_stored_message_replaces_its_ticket_only_at_a_home_that_was_upgraded_since(
     group: Group, is_upgraded: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -717,6 +719,7 @@ async def test_a_waiting_message_has_a_status_fills_the_backlog_and_keeps_an_era
 
 
 @pytest.mark.parametrize("cause", ["order unknown", "no route"])
+@pytest.mark.soak(ci_step=2)
 async def test_a_held_message_has_the_id_that_its_sender_got(group: Group, cause: str) -> None:
     home, other = await group.start_both()
     await home.bus.drain()

@@ -118,6 +118,7 @@ async def test_a_home_stays_through_restarts_an_outage_and_an_empty_broker(group
 
 
 @pytest.mark.parametrize("way", ["apply", "forget"])
+@pytest.mark.soak(ci_step=2)
 async def test_a_home_that_returns_with_its_old_files_overwrites_no_newer_value(group: Group, way: str) -> None:
     old = prices("a" if way == "apply" else "")
     a, b = await group.start_both(old)

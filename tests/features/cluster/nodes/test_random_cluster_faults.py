@@ -46,6 +46,7 @@ def no_connections(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("order", ["", 'order_by = "{{body.k}}"\npartitions = 2'], ids=["any order", "order"])
+@pytest.mark.soak(ci_step=2)
 async def test_two_nodes_lose_nothing_and_keep_the_order_on_a_faulty_broker(
     order: str, seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -197,6 +198,7 @@ def _refused(*_: Any) -> asyncio.Future[Any]:
 
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("stuck", ["", "block", "skip", "park-key"])
+@pytest.mark.soak(ci_step=3)
 async def test_nothing_is_lost_when_nodes_die_and_a_target_refuses(
     stuck: str, seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -288,6 +290,7 @@ async def test_nothing_is_lost_when_target_and_broker_change_with_each_start(
 
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("order", ["any order", "order"])
+@pytest.mark.soak(ci_step=2)
 async def test_nothing_is_lost_when_a_running_group_changes_its_queues(
     order: str, seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -341,6 +344,7 @@ def led_to(target: str, kind: str) -> str:
 
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("kind", ["", 'order_by = "{{body.k}}"\npartitions = 2'], ids=["any order", "order"])
+@pytest.mark.soak(ci_step=2)
 async def test_nothing_is_lost_when_a_running_group_adds_and_removes_targets_r11(
     kind: str, seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -493,6 +497,7 @@ async def test_a_delivery_that_may_have_arrived_is_repeated_only_by_an_operator_
 
 
 @pytest.mark.parametrize("text", [PARKS, MEMBERS], ids=["parks", "any of"])
+@pytest.mark.soak(ci_step=2)
 async def test_nodes_that_are_stopped_and_started_park_nothing_r16(
     text: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

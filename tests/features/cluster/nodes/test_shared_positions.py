@@ -226,6 +226,7 @@ def ring_up(shop: Shop, monkeypatch: pytest.MonkeyPatch, request: pytest.Fixture
     ],
 )
 @pytest.mark.slow
+@pytest.mark.soak(ci_step=4)
 async def test_after_a_missed_position_only_the_same_message_has_the_same_id(
     declared: Any, first: bytes, second: bytes, is_same: bool, shop: Shop, cluster: Cluster, monkeypatch: Any
 ) -> None:
@@ -263,6 +264,7 @@ async def test_the_counters_of_a_source_on_every_node_give_different_ids(shop: S
     ("declared", "count"),
     [({"rereads": lambda options: False}, 2), ({}, 2), ({"rereads": lambda options: True}, 1)],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_a_home_keeps_the_counters_of_its_nodes_apart(
     declared: Any, count: int, broker: Rabbit, tmp_path: Path, monkeypatch: Any
 ) -> None:
@@ -316,7 +318,7 @@ async def test_without_the_broker_a_plugins_source_moves_only_if_it_has_no_check
 
 
 @pytest.mark.parametrize("cause", ["missed position", "restore"])
-@pytest.mark.soak(ci_step=3)
+@pytest.mark.soak(ci_step=6)
 async def test_a_plugins_counter_that_goes_back_loses_nothing(
     cause: str, shop: Shop, cluster: Cluster, ring_up: Callable[[], Awaitable[None]], tmp_path: Path
 ) -> None:
@@ -355,6 +357,7 @@ def test_an_id_with_a_lifetime_is_known_no_longer_than_in_a_store(expire: bool) 
 
 
 @pytest.mark.parametrize("is_corrected", [False, True])
+@pytest.mark.soak(ci_step=2)
 async def test_a_rejected_file_stays_a_problem_at_the_next_node(is_corrected: bool, shop: Shop, tmp_path: Path) -> None:
     async def expect(node: Node, *, is_red: bool) -> None:
         async def has_verdict() -> bool:
@@ -438,6 +441,7 @@ async def test_a_node_keeps_a_position_that_the_broker_has_missed(shop: Shop, cl
 
 
 @pytest.mark.parametrize(("later", "rows"), [("ab", [1, 2, 2, 3, 3, 4, 5]), ("bb", [1, 2, 3, 4, 5])])
+@pytest.mark.soak(ci_step=2)
 async def test_an_older_copy_of_a_store_reads_again_only_if_it_has_lost_rows(
     later: str, rows: list[int], shop: Shop, tmp_path: Path
 ) -> None:
@@ -586,6 +590,7 @@ async def test_a_node_that_has_named_its_sources_alone_takes_no_position_of_anot
 
 
 @pytest.mark.parametrize("sources", ["yx", "y"])
+@pytest.mark.soak(ci_step=2)
 async def test_a_new_node_without_its_broker_skips_no_row_of_moved_sources(
     shop: Shop, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, sources: str
 ) -> None:

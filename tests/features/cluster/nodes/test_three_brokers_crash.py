@@ -13,7 +13,10 @@ from support.waiting import prolong_fault
 
 @pytest.mark.timeout(600)
 @pytest.mark.rabbitmq
-async def test_nothing_is_lost_when_a_leader_freezes_and_one_and_two_of_three_brokers_die(tmp_path: Path) -> None:
+@pytest.mark.parametrize("loses_majority", [False, pytest.param(True, marks=pytest.mark.soak)], ids=["one", "two"])
+async def test_nothing_is_lost_when_a_leader_freezes_and_one_or_two_of_three_brokers_die(
+    loses_majority: bool, tmp_path: Path
+) -> None:
     with cluster(tmp_path / "brokers") as brokers:
         hosts = ",".join(f"127.0.0.1:{node.port}" for node in brokers)
         run = ClusterRun(tmp_path / "nodes", f"amqp://guest:guest@{hosts}/?heartbeat=2", pause=0.1, enough=2_000)
@@ -36,6 +39,8 @@ async def test_nothing_is_lost_when_a_leader_freezes_and_one_and_two_of_three_br
             for node in brokers[:2]:
                 await asyncio.to_thread(node.ready)
 
-        events = [leader_stands_still, broker_dies(brokers[0], by="kill"), two_die, lambda run: run.acknowledging(200)]
-        await run.run(events, patience=300)
+        faults = [leader_stands_still, broker_dies(brokers[0], by="kill")]
+        if loses_majority:
+            faults.append(two_die)
+        await run.run([*faults, lambda run: run.acknowledging(200)], patience=300)
         run.judge(200)

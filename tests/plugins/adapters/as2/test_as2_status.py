@@ -78,6 +78,7 @@ BAD_RECEIPTS = {
 
 @pytest.mark.parametrize("is_known", [False, True], ids=["unknown address", "known address"])
 @pytest.mark.parametrize("words", BAD_RECEIPTS)
+@pytest.mark.soak(ci_step=3)
 async def test_each_bad_late_receipt_is_in_the_status_at_once(words, is_known):
     async with as2_partner('mdn = "async"') as partner:
         partner.respond = lambda request, opened: None

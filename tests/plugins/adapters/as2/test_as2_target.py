@@ -44,6 +44,7 @@ RESPONSES = {
 
 
 @pytest.mark.parametrize("name", RESPONSES)
+@pytest.mark.soak(ci_step=3)
 async def test_the_receipt_decides_the_outcome(name):
     async with as2_partner() as partner:
         partner.respond, state = RESPONSES[name]
@@ -94,6 +95,7 @@ LATE = {
 
 
 @pytest.mark.parametrize("name", LATE)
+@pytest.mark.soak(ci_step=5)
 async def test_only_the_right_late_receipt_ends_the_wait(name):
     make_receipt, status, states = LATE[name]
     async with as2_partner('mdn = "async"') as partner:

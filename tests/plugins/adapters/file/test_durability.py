@@ -86,6 +86,7 @@ async def test_the_target_file_syncs_the_file_and_its_folders(tmp_path, monkeypa
 
 @pytest.mark.slow
 @pytest.mark.parametrize("write", WRITES)
+@pytest.mark.soak(ci_step=3)
 async def test_the_target_file_syncs_what_an_interrupted_attempt_has_left(tmp_path, monkeypatch, write):
     """The first attempt ends at each fsync in turn, and the target is opened again as after a crash."""
     for failing in count(1):

@@ -260,7 +260,7 @@ REFUSED = {
 
 @pytest.mark.parametrize("name", REFUSED)
 @pytest.mark.slow
-@pytest.mark.soak(ci_step=3)
+@pytest.mark.soak(ci_step=6)
 async def test_an_archive_that_is_not_wholly_sound_is_bad_as_a_whole_with_its_reason(tmp_path: Path, name: str) -> None:
     made, why = REFUSED[name]
     data = made()

@@ -116,6 +116,7 @@ async def reasons(folder: Path, text: str, script: list[bytes]) -> str:
         ),
     ],
 )
+@pytest.mark.soak(ci_step=4)
 async def test_a_response_with_two_meanings_is_held_with_a_hint(
     tmp_path: Path, text: str, script: list[bytes], hint: str, remedy: tuple[str, str]
 ) -> None:

@@ -266,6 +266,7 @@ def in_rounds(last: Callable[[], web.Response]) -> Habit:
         lambda: rows([]),
     ],
 )
+@pytest.mark.soak(ci_step=5)
 async def test_a_page_without_a_list_ends_the_round_and_the_next_one_goes_on(
     last: Callable[[], web.Response], tmp_path: Path
 ) -> None:

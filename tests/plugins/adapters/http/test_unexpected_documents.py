@@ -87,6 +87,7 @@ async def poll(bus: Harness, there: Peer, count: int) -> str:
     ],
     ids=["page", "after no content", "batch", "error", "enrich", "error that is read", "always pages", "ok"],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_an_unexpected_response_is_held(tmp_path, text, script, is_held):
     async with peer(*script) as there, run(tmp_path, text, there) as bus:
         await send(bus, len(script))
@@ -104,6 +105,7 @@ async def test_an_unexpected_response_is_held(tmp_path, text, script, is_held):
     ],
     ids=["POST", "PUT", "waived", "another doubt is waived", "enrich"],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_esb_holds_each_unexpected_response_also_after_a_restart(tmp_path, text, table, state):
     async with peer(GOOD, PAGE, PAGE) as there:
         async with run(tmp_path, text, there) as bus:
@@ -215,6 +217,7 @@ FIRST_ANSWERS = {
 
 
 @pytest.mark.parametrize(("text", "response", "state"), FIRST_ANSWERS.values(), ids=FIRST_ANSWERS)
+@pytest.mark.soak(ci_step=5)
 async def test_a_first_answer_is_held_if_it_tells_of_a_failure(tmp_path, text, response, state):
     async with peer(response) as there, run(tmp_path, text, there) as bus:
         await send(bus)

@@ -892,6 +892,7 @@ async def test_a_node_commits_no_offset_while_a_part_of_its_record_waits_for_an_
 
 
 @pytest.mark.parametrize("order", ["", 'order_by = "none"'])
+@pytest.mark.soak(ci_step=2)
 async def test_workers_share_the_partitions_and_read_them_again_after_a_reset(
     kafka: Kafka, tmp_path: Path, order: str
 ) -> None:

@@ -28,6 +28,7 @@ async def publish(mosquitto: Mosquitto, topic: str, *bodies: bytes, **more: Any)
 
 
 @VERSIONS
+@pytest.mark.soak(ci_step=2)
 async def test_the_session_keeps_messages_while_esb_or_the_broker_is_away(
     mosquitto: Mosquitto, tmp_path: Path, version: str
 ) -> None:
@@ -140,6 +141,7 @@ async def test_buses_share_a_shared_subscription(mosquitto: Mosquitto, tmp_path:
 
 
 @VERSIONS
+@pytest.mark.soak(ci_step=2)
 async def test_another_client_with_the_same_id_is_named(mosquitto: Mosquitto, tmp_path: Path, version: str) -> None:
     def displace() -> None:
         with mosquitto.client("esb", filters=["plant/#"]):

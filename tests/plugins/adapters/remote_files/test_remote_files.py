@@ -93,6 +93,7 @@ async def run_until(server: Server, folder: Path, store: Store, holds: Callable[
 
 
 @pytest.mark.parametrize("given", [{"receipts": "receipts"}, {"rename": False, "exists": "replace"}])
+@pytest.mark.soak(ci_step=5)
 async def test_uploads_at_once_create_their_subfolders_and_markers(server: Server, given: dict[str, Any]) -> None:
     folder = server.folder()
     async with opened("target", server, folder, compression="gzip", trigger="STEM.ok", **given) as target:
@@ -253,6 +254,7 @@ async def test_a_refused_unreadable_or_large_file_holds_up_no_other(server: Serv
     assert tree(folder) == done | {"bad/b": b"b", "bad/b.reason.txt": b"M230 no order\n", "f.txt": b""}
 
 
+@pytest.mark.soak(ci_step=3)
 async def test_a_file_whose_download_breaks_again_and_again_holds_up_no_other(
     server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -392,6 +394,7 @@ async def test_refused_rows_replace_only_a_file_whose_rows_they_include(server: 
     assert tree(folder) == (kept if b"other" in earlier else {"bad/a.bad.csv": both})
 
 
+@pytest.mark.soak(ci_step=3)
 async def test_a_bus_carries_files_between_servers_and_returns_bad_data(server: Server, tmp_path: Path) -> None:
     drop, out, word = server.folder(), server.folder(), component_for("source", server).name
     server.put(drop / "rows.csv", b"id,qty\n1,2\n3,4,5\n")

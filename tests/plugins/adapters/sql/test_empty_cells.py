@@ -54,6 +54,7 @@ def db(request: pytest.FixtureRequest, tmp_path: Path) -> Server:
 
 
 @on(*MARKS)
+@pytest.mark.soak(ci_step=5)
 async def test_an_empty_cell_is_null_unless_its_column_is_for_text(db: Server) -> None:
     types = [*NOT_FOR_TEXT[db.kind], *FOR_TEXT[db.kind]]
     names = [f"c{number}" for number in range(len(types))]

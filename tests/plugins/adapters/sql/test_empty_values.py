@@ -74,6 +74,7 @@ do = [{ read = "json" }, { reply = "{body}" }]
 @pytest.mark.slow
 @pytest.mark.parametrize("detour", DETOURS)
 @pytest.mark.parametrize("format", INPUTS)
+@pytest.mark.soak(ci_step=3)
 async def test_a_stop_or_another_route_does_not_change_what_is_null(tmp_path: Path, format: str, detour: str) -> None:
     body, _, length = INPUTS[format]
     server = sqlite_file(tmp_path / "copy.db")

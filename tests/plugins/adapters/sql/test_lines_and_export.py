@@ -490,11 +490,17 @@ async def test_the_log_names_a_driver_that_holds_a_large_export_whole(db, tmp_pa
     assert caplog.text.count("holds the whole export") == (is_held and rows > 4)
 
 
-@on_all
-@pytest.mark.soak(ci_step=3)
-async def test_a_million_rows_are_exported_in_little_memory_in_spite_of_a_kill(db: Server, tmp_path: Path) -> None:
+MILLION_ROWS = [pytest.param(name, 1_000_000, marks=[*marks, pytest.mark.soak]) for name, marks in MARKS.items()]
+
+
+@pytest.mark.parametrize(
+    ("db", "rows"), [pytest.param("postgresql", 300_000, marks=MARKS["postgresql"]), *MILLION_ROWS], indirect=["db"]
+)
+async def test_many_rows_are_exported_in_little_memory_in_spite_of_a_kill(
+    db: Server, rows: int, tmp_path: Path
+) -> None:
     """A reset asks for the only run, so that no second export has begun when the memory is read."""
-    fill(db, 1_000_000)
+    fill(db, rows)
     written(tmp_path, config(db, 'query = "SELECT * FROM t", export = { cron = "0 2 1 1 *" }'))
     bus = BusProcess(tmp_path, fork=False)
     async with bus.running():
@@ -510,7 +516,7 @@ async def test_a_million_rows_are_exported_in_little_memory_in_spite_of_a_kill(d
         peak_kb = int(re.findall(r"VmHWM:\s+(\d+)", Path(f"/proc/{bus.process.pid}/status").read_text())[0])
     # A stated limit: these ODBC drivers hold the whole result.
     driver_kb = {"odbc:Driver=MariaDB Unicode": 100_000, "odbc:Driver=SQLite3": 650_000}.get(db.url.split(";")[0], 0)
-    assert data.count(b"\n") == 1_000_001 and peak_kb < 150_000 + driver_kb
+    assert data.count(b"\n") == rows + 1 and peak_kb < 150_000 + driver_kb
 
 
 QUERY = 'sql = "sqlite:///shop.db", query = "SELECT * FROM t"'
@@ -592,6 +598,7 @@ async def test_a_procedure_stops_reading_at_its_limit(db: Server) -> None:
 
 
 @on("postgresql", "sqlite")
+@pytest.mark.soak(ci_step=2)
 def test_a_lookup_holds_little_until_its_limit(db: Server, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr(lookup_queries, "MAX_ROWS", 10_000)
     monkeypatch.setattr(lookup_queries, "PAGE_ROWS", 100)

@@ -147,7 +147,7 @@ async def test_a_list_replaces_only_its_own_days(tmp_path, db, keys):
         assert (shop.rows(), len(await shop.reasons("dead"))) == ("A1 B2 C7 G8 H9", 1 if keys == BY_DAY else 2)
 
 
-@pytest.mark.soak(ci_step=2)
+@pytest.mark.soak(ci_step=5)
 @EVERYWHERE
 @pytest.mark.parametrize(
     ("bad", "kind"), [("Cx", "quarantine"), ("C1,1", "quarantine"), ("C-1", "dead"), ("A7", "dead")]
@@ -267,6 +267,7 @@ async def test_a_list_without_its_last_line_end_shrinks_the_table_only_by_agreem
     ],
     ids=["trigger", "foot", "count", "return", "utf-16", "jsonl"],
 )
+@pytest.mark.soak(ci_step=5)
 async def test_a_list_that_shows_its_end_needs_no_agreement(tmp_path, db, read, source, body):
     db.run("INSERT INTO prices (sku, n) VALUES ('A', 5), ('B', 6)")
     (tmp_path / "in").mkdir()
@@ -277,6 +278,7 @@ async def test_a_list_that_shows_its_end_needs_no_agreement(tmp_path, db, read, 
 
 @EVERYWHERE
 @SCOPED
+@pytest.mark.soak(ci_step=5)
 async def test_each_day_of_a_list_is_tested_as_if_it_had_come_alone(tmp_path, db, keys):
     async with open_shop(tmp_path, db, keys) as shop:
         await shop.send("A1 B1 C1 D1 E1 F1")
@@ -292,6 +294,7 @@ async def test_each_day_of_a_list_is_tested_as_if_it_had_come_alone(tmp_path, db
 
 @EVERYWHERE
 @SCOPED
+@pytest.mark.soak(ci_step=5)
 async def test_only_a_short_day_waits_and_its_release_restores_nothing_of_the_others(tmp_path, db, keys):
     async with open_shop(tmp_path, db, keys) as shop:
         await shop.send("A1 B1 C1 tue:G1 tue:H1 tue:I1 tue:J1")
@@ -421,6 +424,7 @@ def order(db, skus, mode=""):
 
 @EVERYWHERE
 @pytest.mark.parametrize("keys", [EQUAL, EQUAL_BY_DAY], ids=["at once", "deferred"])
+@pytest.mark.soak(ci_step=5)
 async def test_a_row_that_cannot_be_deleted_is_held_alone(tmp_path, db, keys, request, monkeypatch):
     monkeypatch.setattr("esb_plugins.adapters.sql.lists.PAGE_ROWS", 2)
     async with open_shop(tmp_path, db, keys) as shop:
@@ -493,7 +497,7 @@ async def test_a_reason_hides_a_masked_key_and_day(tmp_path, db):
     ],
     indirect=["db"],
 )
-@pytest.mark.soak(ci_step=3)
+@pytest.mark.soak(ci_step=6)
 async def test_refused_values_pause_no_target_but_a_missing_column_does(tmp_path, db, size, keys):
     async with open_shop(tmp_path, db, f'upsert = "sku"\n{keys}', ROUTE.replace('"rows"', f'"rows"{size}')) as shop:
         bad = "Day,Sku,N\n" + "".join(f"mon,s{n},-1\n" for n in range(21))
@@ -572,7 +576,7 @@ async def test_of_two_lists_that_wait_the_later_stays(tmp_path, db, keys):
         assert shop.rows() == "A5 C6"
 
 
-@pytest.mark.soak(ci_step=3)
+@pytest.mark.soak(ci_step=7)
 @pytest.mark.parametrize("keys", [REPLACE, EQUAL, BY_DAY, EQUAL_BY_DAY])
 @pytest.mark.parametrize(("old", "kind"), [("A1", "parked"), ("A1 B1 Zx C1", "quarantine"), ("A1 B1 Z-1 C1", "dead")])
 async def test_a_held_item_does_not_bring_back_an_old_list(tmp_path, db, keys, old, kind):
@@ -648,6 +652,7 @@ async def test_a_replay_of_many_leaves_out_an_outdated_list_unless_the_operator_
     ("old", "new", "rows", "left"),
     [(REPLACE, EQUAL, "A5 B6", "A5 B6"), (EQUAL, REPLACE, "A5 Bx", "A1 B2 C3"), (REPLACE, "", "A5 B6", "A1 B2 C3")],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_a_waiting_list_loses_no_row_by_a_change_of_its_target(tmp_path, db, old, new, rows, left):
     async with open_shop(tmp_path, db, old) as shop:
         await shop.send("A1 B2 C3")
@@ -706,6 +711,7 @@ async def test_a_message_with_rows_waits_behind_the_list_of_a_split(tmp_path, db
 
 
 @BOTH
+@pytest.mark.soak(ci_step=2)
 async def test_of_two_lists_from_two_routes_the_later_stays(tmp_path, db, keys):
     async with open_shop(tmp_path, db, keys, f'{ROUTE}\n[route.s]\nfrom = {{ memory = "s" }}\n{ROUTE}') as shop:
         for route, first, count in (("r", 0, 2400), ("r", 300, 2000), ("s", 1000, 1400)):
@@ -749,6 +755,7 @@ LAYOUT = 'field = [{ name = "Day", width = 3 }, { name = "Sku", width = 1 }, { n
 
 @pytest.mark.parametrize("keys", [EQUAL, REPLACE], ids=["equal", "replace"])
 @pytest.mark.parametrize("form", ["csv", "xlsx", "fixed", "jsonl"])
+@pytest.mark.soak(ci_step=3)
 async def test_returned_rows_are_no_list(tmp_path, db, keys, form):
     head = b"Day,Sku,N\nmon,"
     raws = {"csv": (head + b"b,7\n", head + b"c,8\n"), "fixed": (b"monb7", b"monc8")}

@@ -73,6 +73,7 @@ def test_only_an_update_by_equal_columns_means_one_record(statement, rows):
 
 
 @on_all
+@pytest.mark.soak(ci_step=5)
 async def test_only_the_delivery_without_a_row_is_refused_and_writes_nothing(db):
     lacks_one = [{"id": 1, "paid": 9}, {"id": 3, "paid": 9}]
     batch = [payment({"id": 1, "paid": 5}), payment(lacks_one), payment({"id": 2, "paid": 7})]

@@ -66,6 +66,7 @@ BEHIND_ROWS = [
 
 
 @pytest.mark.parametrize(("db", "setup", "options"), with_marks(BEHIND_ROWS), indirect=["db"])
+@pytest.mark.soak(ci_step=3)
 async def test_an_error_behind_rows_refuses_the_delivery_whether_the_rows_are_wanted_or_not(
     db: Server, setup: str, options: Any
 ) -> None:
@@ -124,6 +125,7 @@ ABOUT_ONE_ROW = [
 
 
 @pytest.mark.parametrize(("db", "setup", "bad"), with_marks(ABOUT_ONE_ROW), indirect=["db"])
+@pytest.mark.soak(ci_step=3)
 async def test_an_error_about_one_row_is_a_dead_letter_alone_and_among_others(db: Server, setup: str, bad: Any) -> None:
     db.run(setup)
     async with opened(db, table="t") as target:

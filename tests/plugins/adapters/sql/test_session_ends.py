@@ -58,6 +58,7 @@ def db(request):
         yield by_odbc(server) if way == "odbc" else server
 
 
+@pytest.mark.soak(ci_step=3)
 async def test_a_procedure_that_has_timed_out_ends_at_the_server(db):
     async with opened(db, statement="CALL work(:n)", timeout=1.5) as target:
         with pytest.raises(MaybeSent):
@@ -114,6 +115,7 @@ async def test_a_caller_gets_its_response_after_idle_connections_were_dropped(db
 
 
 @pytest.mark.parametrize("options", [{}, {"listen": "news"}])
+@pytest.mark.soak(ci_step=2)
 async def test_a_poll_follows_its_address_to_a_new_primary(postgresql, monkeypatch, options):
     monkeypatch.setattr(client_pool, "MAX_AGE_S", 0.3)
     monkeypatch.setattr("esb_plugins.adapters.sql.pooling.IDLE_TIMEOUT_S", 0.3)

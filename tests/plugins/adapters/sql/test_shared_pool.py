@@ -247,6 +247,7 @@ route.patient = {{ from.http = "POST /patient", to = ["patient"] }}
 
 @pytest.mark.parametrize("way", WAYS)
 @pytest.mark.parametrize("options", [{"table": "noted"}, {"table": "stamped"}])
+@pytest.mark.soak(ci_step=5)
 async def test_more_targets_than_connections_need_no_further_login(postgresql, way, options):
     async with Uses(postgresql, way) as uses:
         pools = await ServerPools.of(uses.services)

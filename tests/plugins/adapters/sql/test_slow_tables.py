@@ -141,7 +141,7 @@ def watch_commits(monkeypatch, first_delay_s=0):
     return cut_off
 
 
-@pytest.mark.soak(ci_step=5)
+@pytest.mark.soak(ci_step=11)
 @on(*MARKS)
 @pytest.mark.parametrize("way", WAYS)
 async def test_a_slow_table_gets_each_row_once(db, way, monkeypatch):
@@ -185,6 +185,7 @@ async def test_a_table_that_refers_to_itself_gets_the_parts_of_a_file_in_their_o
 
 @on("postgresql", "mariadb")
 @pytest.mark.parametrize("job", ['upsert = "n"', ""], ids=["upsert", "insert"])
+@pytest.mark.soak(ci_step=3)
 async def test_the_order_for_such_a_table_outlasts_an_outage_a_condition_and_a_bad_row(db, job):
     keys = f'{job}\norder_by = "all"\nwhen_stuck = "skip"'
     rows = [{"n": n, "above": n - 1 if n else None} for n in range(60)]
@@ -200,6 +201,7 @@ async def test_the_order_for_such_a_table_outlasts_an_outage_a_condition_and_a_b
 
 
 @on("postgresql", "psqlodbc", "mariadb")
+@pytest.mark.soak(ci_step=3)
 async def test_the_database_gives_up_the_locks_of_a_transaction_that_ran_out_of_time(db):
     make_slow_table(db, "PRIMARY KEY")
     async with opened(db, table="t", timeout=0.6) as target:
@@ -300,6 +302,7 @@ async def test_a_reload_between_two_transactions_repeats_no_row(db, way, monkeyp
 
 @on("sqlite")
 @pytest.mark.parametrize("way", ["batch", "size"])
+@pytest.mark.soak(ci_step=2)
 async def test_a_stop_that_cuts_off_a_later_transaction_repeats_no_row(db, way, tmp_path, monkeypatch):
     make_slow_table(db)
     let_first_transaction_run_out(monkeypatch)

@@ -243,6 +243,7 @@ async def test_an_operator_sees_the_position_and_resets_it(db: Server) -> None:
 
 @pytest.mark.slow
 @on_all
+@pytest.mark.soak(ci_step=4)
 async def test_a_row_that_cannot_be_marked_holds_up_no_other_and_an_unmarked_row_is_sent_again(db: Server) -> None:
     db.run("CREATE TABLE t (id int PRIMARY KEY, sent int, shop int DEFAULT 7, CHECK (id <> 2 OR sent = 0))")
     db.run("INSERT INTO t (id, sent) VALUES (1, 0), (2, 0), (3, 0), (4, 0), (5, 0), (6, 1)")
@@ -335,6 +336,7 @@ def delivery(body: Any, name: str = "") -> Delivery:
 
 
 @on_all
+@pytest.mark.soak(ci_step=4)
 async def test_a_row_is_deleted_only_when_it_is_stored_and_keeps_its_id_until_then(db: Server) -> None:
     db.run("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)")
     first, second = FakeAccept(), FakeAccept()
@@ -570,6 +572,7 @@ async def test_the_batch_of_a_bus_is_one_transaction(db: Server) -> None:
 
 
 @on_all
+@pytest.mark.soak(ci_step=4)
 async def test_a_day_is_stored_as_that_day_on_a_bus_east_of_utc(db: Server) -> None:
     db.run("CREATE TABLE t (due date, note varchar(30))")
     day = 'addDays(date(body.day, "%d.%m.%Y"), 1)'
@@ -922,7 +925,7 @@ async def test_a_procedure_responds_with_its_first_result_unless_an_error_follow
     assert db.run("SELECT * FROM t; DROP PROCEDURE book") == ["d1|2.00"]
 
 
-@pytest.mark.soak(ci_step=3)
+@pytest.mark.soak(ci_step=7)
 @on_mariadb
 @pytest.mark.parametrize("month", ["01", "07"])
 @pytest.mark.parametrize("kind", ["timestamp", "datetime"])

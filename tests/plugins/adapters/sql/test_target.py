@@ -210,6 +210,7 @@ async def stored(db: Server, types: Values) -> Values:
 
 
 @on("postgresql", "psqlodbc", "transaction", "mariadb", "sqlite", "odbc")
+@pytest.mark.soak(ci_step=5)
 async def test_a_value_is_stored_as_it_was_meant_or_is_refused(db: Server) -> None:
     types = SQLITE if db.file else MARIADB if db.kind == "mariadb" else POSTGRESQL
     found = await stored(db, types)
@@ -595,7 +596,7 @@ async def fill_pool(db: Server) -> None:
     await asyncio.gather(*(client.close() for client in clients))
 
 
-@pytest.mark.soak(ci_step=3)
+@pytest.mark.soak(ci_step=7)
 @on("session", "transaction")
 @pytest.mark.parametrize("how", [{"growing": "id"}, {"delete": True}], ids=["growing", "delete"])
 async def test_rows_pass_through_pgbouncer_and_leave_nothing_in_its_sessions(db: Server, how: Any) -> None:
@@ -680,6 +681,7 @@ async def pipelined(target, bodies):
     ],
     indirect=["db"],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_rows_that_are_written_together_give_the_table_that_single_rows_give(db, table, monkeypatch):
     monkeypatch.setattr(row_writers, "MIN_COPIED_ROWS", 2)
     rows = [{"n": n, "v": text, "other": n | 1} for n, text in enumerate([*ODD_TEXTS, "x", "a\0b", "long" * 9])]
@@ -733,6 +735,7 @@ async def test_each_of_many_ready_deliveries_keeps_its_own_outcome(db, options):
         ('statement = "INSERT INTO t VALUES (:n)"\nconcurrency = 64', False),
     ],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_deliveries_share_a_transaction_only_if_a_repeat_is_harmless_or_the_target_asks(db, keys, is_shared):
     db.run("CREATE TABLE t (n int PRIMARY KEY, id text)")
     config = f"""esb = 2
@@ -761,6 +764,7 @@ async def test_deliveries_share_a_transaction_only_if_a_repeat_is_harmless_or_th
         'statement = "INSERT INTO t (site, no) VALUES (:site, :no) ON CONFLICT (site, no) DO UPDATE SET n = 1"',
     ],
 )
+@pytest.mark.soak(ci_step=5)
 async def test_an_upsert_takes_an_empty_value_in_one_of_several_keys(tmp_path: Path, way: str, key: str) -> None:
     with closing(sqlite3.connect(tmp_path / "a.db")) as db:
         db.execute("CREATE TABLE t (site text, no text, n int, PRIMARY KEY (site, no))")

@@ -134,6 +134,7 @@ def case_of(job: type[Job], db: str) -> object:
     [case_of(job, db) for job in JOBS for db in MARKS],
     indirect=["db"],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_after_each_of_ten_nights_the_result_equals_the_model(job: type[Job], db: Server, tmp_path: Path) -> None:
     site = site_of(tmp_path, job(), db)
     async with site.running():

@@ -44,6 +44,7 @@ TWICE = "2026-10-25 02:30:00"
         (BERLIN, IN_BERLIN, "body.at", TWICE, False),
     ],
 )
+@pytest.mark.soak(ci_step=4)
 async def test_only_the_row_whose_time_is_guessed_is_held(tmp_path, bus_zone, more, value, time, is_held):
     with closing(sqlite3.connect(tmp_path / "shop.db")) as db:
         rows = f"(1, '{time}'), (2, '2026-07-03T00:30:00Z')"

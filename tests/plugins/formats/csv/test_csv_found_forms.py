@@ -77,6 +77,7 @@ NUMBERS = {
 
 
 @pytest.mark.parametrize("way", NUMBERS)
+@pytest.mark.soak(ci_step=3)
 async def test_a_comma_of_thousands_is_held_only_with_found_semicolons(way: str) -> None:
     options, steps = NUMBERS[way]
     found = [read(*options), *steps, WRITE]
@@ -99,6 +100,7 @@ async def test_a_comma_of_thousands_is_held_only_with_found_semicolons(way: str)
         ([read(POINT, TYPES, "foot = 1"), SPLIT], "sku;kg\n" + "A;1\n" * 2000 + "rate;1,250\n", Result(held=1)),
     ],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_a_doubted_number_holds_its_row_or_its_file(steps: list[str], body: str, result: Result) -> None:
     assert await run([*steps, WRITE], body) == result
 
@@ -107,6 +109,7 @@ async def test_a_doubted_number_holds_its_row_or_its_file(steps: list[str], body
 @pytest.mark.parametrize(
     ("end", "body"), [("head", "rate;1,250\nsku;kg\nA;1\n"), ("foot", "sku;kg\nA;1\nrate;1,250;x\n")]
 )
+@pytest.mark.soak(ci_step=5)
 async def test_a_comma_in_a_head_or_a_foot_is_doubted_where_it_is_read(steps: list[str], end: str, body: str) -> None:
     option = f"{TYPES}, {end} = 1"
     rest = [*steps, convert(f'decimal(source.{end}[0][1], ".")'), WRITE]
@@ -138,6 +141,7 @@ REPORT = f"{PAGE}A,Pin,1\n{PAGE}B,Nut,5\nPrinted on Monday,,\n"
         ("List\nsku,kg\nPins,\n", [TYPES, "skip_first = 1"], [b'{"sku":"Pins","kg":null}']),
     ],
 )
+@pytest.mark.soak(ci_step=5)
 async def test_a_release_sends_a_row_as_the_cure_says(body: str, options: list[str], sent: list[bytes]) -> None:
     async with open_harness(configure([read(POINT, TYPES), SPLIT, WRITE])) as harness:
         await harness.send("r", body)
@@ -162,6 +166,7 @@ async def test_a_release_sends_a_row_as_the_cure_says(body: str, options: list[s
         ([SIZED], PAGE + ("Plant North,,\n" + "A,Pin,1\n" * 40) * 2, Result(sent=80, held=2)),
     ],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_a_later_line_like_the_found_title_is_a_doubt(format, steps, text, result) -> None:
     body = text if format == "csv" else workbook([line.split(",") for line in text.splitlines()])
     assert await run([f'{{ read = "{format}", {TYPES} }}', *steps, WRITE], body) == result
@@ -175,6 +180,7 @@ FORMS = {
 
 
 @pytest.mark.parametrize("option", FORMS)
+@pytest.mark.soak(ci_step=3)
 async def test_a_found_form_that_is_sent_unchanged_is_held(option: str) -> None:
     body = FORMS[option]
     assert await run([read(TYPES)], body) == Result(held=1)
@@ -191,6 +197,7 @@ async def test_a_found_form_that_is_sent_unchanged_is_held(option: str) -> None:
         (SEMICOLON, FORMS[SEMICOLON], [SPLIT]),
     ],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_a_release_names_the_options_of_a_found_form(options: str, body: bytes, steps: list[str]) -> None:
     async with open_harness(configure([read(TYPES), *steps])) as harness:
         await harness.send("r", body)
@@ -256,5 +263,6 @@ TO_OTHER = {"to": 'to = ["other"]'}
         ([TAP, WRITE], {**TO_OTHER, "target": f'memory = "out"\ndo = [{WRITE}]'}, Result(sent=1)),
     ],
 )
+@pytest.mark.soak(ci_step=3)
 async def test_a_found_form_counts_only_where_its_bytes_are_sent(steps, settings, result) -> None:
     assert await run([read(TYPES), *steps], FORMS[SEMICOLON], **settings) == result

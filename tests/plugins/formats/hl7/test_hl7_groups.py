@@ -93,6 +93,7 @@ def test_each_segment_stands_in_its_group(kind: str, version: str, names: str, g
         ("MFN^M01", "2.5", "MFI MFE PID OBX MFE PID", "MFI MFE(PID OBX) MFE(PID)"),
     ],
 )
+@pytest.mark.soak(ci_step=3)
 def test_a_segment_out_of_place_is_tolerated_and_keeps_its_place(
     kind: str, version: str, names: str, groups: str
 ) -> None:
@@ -287,6 +288,7 @@ def _usual_names(definition: Any, times: int) -> list[str]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("version", sorted(hl7apy.SUPPORTED_LIBRARIES))
+@pytest.mark.soak(ci_step=5)
 def test_every_structure_of_the_standard_is_read_and_written(version: str) -> None:
     for name, definition in hl7apy.load_library(version).MESSAGES.items():
         names = [one for one in _usual_names(definition, 1)[1:] if one not in ("BHS", "BTS", "FHS", "FTS", "MSH")]
