@@ -4,29 +4,37 @@ tenth of the time of the tests. Stores of other processes, and of other versions
 from __future__ import annotations
 
 import sqlite3
+import threading
 from collections.abc import Iterator
 from contextlib import closing
+from pathlib import Path
 from uuid import uuid4
 
 import pytest
 
+from esb.config.durable_write import fsync_file
 from esb.engine.store.sqlite import migrations, open_checks
 
 
 @pytest.fixture(scope="session", autouse=True)
 def empty_store_built_once(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
-    folder, create_schema, usual = tmp_path_factory.mktemp("empty"), migrations.create_schema, migrations.MIGRATIONS
+    folder, build, usual = tmp_path_factory.mktemp("empty"), open_checks._build_database, migrations.MIGRATIONS
     open_checks.create_database(folder, "node")
+    empty = sqlite3.connect(folder / open_checks.DATABASE_NAME, isolation_level=None, check_same_thread=False)
+    empty.execute("PRAGMA synchronous = OFF")
+    in_use = threading.Lock()
 
-    def copy_schema(db: sqlite3.Connection, node: str) -> None:
+    def copy(new_file: Path, node: str) -> None:
         if migrations.MIGRATIONS is not usual:
-            create_schema(db, node)
+            build(new_file, node)
             return
-        with closing(sqlite3.connect(folder / open_checks.DATABASE_NAME)) as empty:
-            empty.backup(db)
-        db.execute("UPDATE node SET id = ?", (f"{node}-{uuid4().hex[:8]}",))
+        with in_use:
+            empty.execute("UPDATE node SET id = ?", (f"{node}-{uuid4().hex[:8]}",))
+            new_file.write_bytes(empty.serialize())
+        new_file.chmod(0o600)
+        fsync_file(new_file)
 
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(migrations, "create_schema", copy_schema)
+    with closing(empty), pytest.MonkeyPatch.context() as patch:
+        patch.setattr(open_checks, "_build_database", copy)
         patch.setattr("esb.engine.store.opening.RESERVE_BYTES", 1_000_000)  # a folder in memory would fill all 64 MB
         yield
