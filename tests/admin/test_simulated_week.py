@@ -86,7 +86,6 @@ async def end_week(world: World) -> None:
     ("kind", "actions", "source", "target", "seed"),
     [week(kind, actions, pairs, seed) for kind, actions, pairs, seeds in KINDS for seed in seeds],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_after_a_week_of_repairs_nothing_is_lost_repeated_or_outdated_r13_r14_r19_r21(
     kind, actions, source, target, seed: int, tmp_path: Path
 ) -> None:

@@ -93,6 +93,7 @@ def assert_same_results(releases: Sequence[Release], generate: Generator, draw: 
 
 
 @pytest.mark.parametrize("generate", GENERATORS)
+@pytest.mark.soak(ci_step=2)
 def test_a_sample_of_documents_has_the_results_of_the_last_release(
     releases: Sequence[Release], generate: Generator, tmp_path: Path
 ) -> None:

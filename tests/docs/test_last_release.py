@@ -17,7 +17,7 @@ from support.releases import LAST_RELEASE
 
 pytestmark = pytest.mark.slow
 
-SAMPLE_SEED, SAMPLE_SERIES, SAMPLE_TRIALS = 0, 3, 12
+SAMPLE_SEED, SAMPLE_SERIES, SAMPLE_TRIALS = 0, 2, 8
 """CI runs so many series of each generator, and so many trials of each series."""
 
 

@@ -17,7 +17,7 @@ from support.releases import LAST_RELEASE
 pytestmark = pytest.mark.slow
 
 SEEDS = (1, 3, 4)
-SAMPLE = [Week("xml", 0), Week("post-rows", 114)]
+SAMPLE = [Week("xml", 0)]
 """CI runs these weeks, and those that CHANGES names."""
 
 

@@ -235,7 +235,6 @@ VALUES (1, 'a', 'source', 'orders', 1, 'quarantined', 'unknown', 'unknown', 1);"
 @pytest.mark.slow
 @pytest.mark.parametrize("version", [2, 11, 16])
 @pytest.mark.damages_store
-@pytest.mark.soak(ci_step=3)
 async def test_an_old_store_gets_all_tables_and_keeps_its_messages(tmp_path: Path, version: int) -> None:
     data = tmp_path / "var"
     data.mkdir()

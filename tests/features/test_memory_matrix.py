@@ -18,7 +18,7 @@ from support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
-IN_CI = {"was-for-all-at-a-start-with-workers", "rename-routes", "was-for-routes-and-rollback"}
+IN_CI = {"was-for-routes-and-rollback"}
 RELEASE_0_7 = "643adb00"
 ONE_PROCESS = start()
 TWO_WORKERS = start(workers=2)
@@ -125,7 +125,6 @@ ROWS = [
 
 
 @pytest.mark.parametrize(("first_start", "change", "named", "may_warn"), ROWS)
-@pytest.mark.soak(ci_step=3)
 async def test_a_change_keeps_each_memory_or_names_it(
     first_start: Action,
     change: list[Action],

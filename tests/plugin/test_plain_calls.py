@@ -237,7 +237,6 @@ def test_each_hook_is_tried_or_gets_no_values():
 
 @pytest.mark.slow
 @pytest.mark.parametrize("steps", [steps for ways in WAYS.values() for steps in ways])
-@pytest.mark.soak(ci_step=3)
 async def test_a_text_is_plain_for_others_and_has_its_type_behind_them(steps, tmp_path):
     assert await outcome(steps, tmp_path) == [[1250, False]]
 

@@ -64,7 +64,6 @@ def store_schema():
 
 
 @pytest.mark.parametrize("read", [help_texts, openapi, json_schema, public_names, store_schema])
-@pytest.mark.soak(ci_step=3)
 def test_the_outside_is_as_its_snapshot(read):
     file, text = SNAPSHOTS / f"{read.__name__}.txt", "\n".join(read()) + "\n"
     if os.environ.get("ESB_WRITE_SNAPSHOTS"):

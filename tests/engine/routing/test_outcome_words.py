@@ -126,7 +126,7 @@ def test_the_places_have_every_option_of_a_step_that_takes_an_outcome() -> None:
             assert f"{step.name}.{key}" in PLACES
 
 
-@pytest.mark.soak(ci_step=7)
+@pytest.mark.soak(ci_step=3)
 @pytest.mark.parametrize("word", OUTCOME_WORDS)
 @pytest.mark.parametrize("place", PLACES)
 async def test_each_word_has_the_same_effect_at_each_key(place: str, word: str, tmp_path: Path) -> None:
@@ -158,7 +158,6 @@ async def test_no_key_drops_a_message_by_a_reply_after_a_write(place: str) -> No
 
 @pytest.mark.parametrize("place", ["request.miss", "request.bad", "pages.miss"])
 @pytest.mark.parametrize("word", ["drop", "reply"])
-@pytest.mark.soak(ci_step=5)
 async def test_a_target_that_fails_does_not_make_a_key_unknown(place: str, word: str) -> None:
     async with open_harness(config_text(place, spell(place, word)), files=FILES) as bus:
         bus.targets["crm"].answer("down", "down")
@@ -191,7 +190,6 @@ async def test_a_duplicate_gets_the_same_refusal() -> None:
     [(place, "drop") for place in ("enrich.miss", "decide.miss", "request.miss", "pages.miss")]
     + [("enrich.miss", text) for text in ("dead", "quarantine", "Park", "drop it", "Reply 404", "reply404", "NULL")],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_a_value_like_an_outcome_stays_a_value_and_is_warned_of(place: str, text: str, tmp_path: Path) -> None:
     doubtful = config_text(place, f'"{text}"')
     [(code, hint)] = findings(tmp_path, doubtful).items()

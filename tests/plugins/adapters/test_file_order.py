@@ -79,7 +79,6 @@ async def test_the_order_holds_across_subfolders(tmp_path: Path, kind: str, orde
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", FILE_SOURCES)
-@pytest.mark.soak(ci_step=3)
 async def test_a_newer_file_waits_until_an_older_one_has_settled(tmp_path: Path, kind: str) -> None:
     async def pass_time(seconds: int) -> None:
         for step in (0, seconds):
@@ -160,7 +159,6 @@ class ShownProblems(SourceProblems):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", UPLOAD_SOURCES)
-@pytest.mark.soak(ci_step=4)
 async def test_a_file_that_ends_within_a_line_settles_longer_and_keeps_its_turn(tmp_path: Path, kind: str) -> None:
     async def settle() -> None:
         await until_called(EndWait, "report", 2)

@@ -109,7 +109,6 @@ def count_markers(place: Place) -> int:
 
 @pytest.mark.slow
 @every_target
-@pytest.mark.soak(ci_step=3)
 async def test_a_tree_is_written_as_a_tree_of_packed_files_with_markers(kind: str, tmp_path: Path) -> None:
     files = {"a": b"", "DE/a": b"1", "DE/50%2F ü/a": random.Random(1).randbytes(1_100_000)}
     drop(tmp_path, files)
@@ -159,7 +158,6 @@ async def test_a_number_goes_into_the_name_and_not_into_the_subfolder(kind: str,
 
 @pytest.mark.slow
 @every_target
-@pytest.mark.soak(ci_step=3)
 async def test_many_files_of_one_name_are_numbered_in_turn_and_a_repeat_adds_none(kind: str, tmp_path: Path) -> None:
     deliveries = [delivery_of("a", b"x" * number, str(number)) for number in range(1, 12)]
     async with place_of(kind, tmp_path) as place, place.open(exists="number") as target:
@@ -445,7 +443,6 @@ def repeat_of(name: str, content: bytes, earlier: bytes, message: str = "m") -> 
 
 @every_target
 @pytest.mark.parametrize("compression", ["none", "gzip"])
-@pytest.mark.soak(ci_step=3)
 async def test_a_repeat_replaces_its_earlier_file_and_no_other(kind: str, compression: str, tmp_path: Path) -> None:
     unpack = gzip.decompress if compression == "gzip" else bytes
     old = b"0" * 1_100_000 if compression == "gzip" else b"old"

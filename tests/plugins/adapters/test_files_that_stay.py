@@ -54,7 +54,6 @@ def test_each_source_with_the_option_after_is_tested_here_or_with_the_mails() ->
 @pytest.mark.slow
 @pytest.mark.parametrize("after", ["move", "delete"])
 @pytest.mark.parametrize("kind", FILE_SOURCES)
-@pytest.mark.soak(ci_step=3)
 async def test_a_file_that_stays_is_a_problem_until_it_can_be_removed(tmp_path: Path, kind: str, after: str) -> None:
     component = COMPONENTS["source", kind]
     services = FakeServices(secrets={"login": SECRET})

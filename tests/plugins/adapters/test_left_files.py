@@ -202,7 +202,6 @@ def test_each_source_that_can_leave_files_names_its_real_folder() -> None:
 
 
 @pytest.mark.parametrize("kind", cases(in_ci=("ftp", "smb")))
-@pytest.mark.soak(ci_step=2)
 async def test_another_spelling_sends_nothing_again_and_another_folder_is_new(share: Share) -> None:
     for folder in ("in", "other"):
         await share.put(f"{folder}/a", "A")
@@ -217,7 +216,6 @@ async def test_another_spelling_sends_nothing_again_and_another_folder_is_new(sh
 
 
 @pytest.mark.parametrize("kind", cases())
-@pytest.mark.soak(ci_step=3)
 async def test_the_real_location_is_equal_only_for_spellings_of_one_folder(share: Share) -> None:
     async def locate(address: str) -> Any:
         share.write_config(address)
@@ -234,7 +232,6 @@ async def test_the_real_location_is_equal_only_for_spellings_of_one_folder(share
 
 
 @pytest.mark.parametrize("kind", cases(in_ci=("file", "s3")))
-@pytest.mark.soak(ci_step=2)
 async def test_a_file_that_is_put_back_is_read_again_also_after_a_restart(share: Share) -> None:
     first, second, *_ = share.spellings()
     await share.put("in/prices", "A")

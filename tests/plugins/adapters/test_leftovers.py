@@ -157,7 +157,6 @@ async def test_an_adapter_that_is_closed_while_its_partner_fails_leaves_nothing(
 
 
 @pytest.mark.parametrize(("kind", "name", "fault", "count"), list_cases(step=7))
-@pytest.mark.soak(ci_step=3)
 @on_fast_loop
 async def test_the_outages_of_a_partner_leave_nothing_in_an_adapter_that_stays_open(
     kind: str, name: str, fault: Fault, count: int, tmp_path: Path

@@ -78,7 +78,7 @@ def test_every_target_of_a_broker_passes_headers_and_is_tested_here():
     assert passing - {"http", "soap"} == FIXTURES.keys()
 
 
-@pytest.mark.soak(ci_step=6)
+@pytest.mark.soak(ci_step=3)
 @pytest.mark.parametrize("kind", BROKERS)
 async def test_headers_come_back_from_a_broker_and_one_that_it_cannot_carry_is_named(
     kind, server, mq_password, tmp_path, caplog
@@ -127,7 +127,6 @@ async def test_the_time_of_a_message_is_passed_on_by_its_name_and_else_named(
 
 
 @pytest.mark.parametrize("kind", [item for item in BROKERS if item.values[0] in ("kafka", "sqs", "stomp")])
-@pytest.mark.soak(ci_step=3)
 async def test_a_relay_keeps_keys_and_their_order(kind, server, mq_password, tmp_path):
     first_out, first_in, sections = await ends(kind, server, tmp_path, fifo=True)
     second_out, second_in, _ = await ends(kind, server, tmp_path, fifo=True)

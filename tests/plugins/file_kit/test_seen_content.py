@@ -109,7 +109,6 @@ def test_a_file_is_compared_with_its_copy(seen: bytes, present: bytes, change: s
 @pytest.mark.slow
 @KEEPING_WAYS
 @pytest.mark.parametrize("kind", UPLOAD_SOURCES)
-@pytest.mark.soak(ci_step=3)
 async def test_each_overwritten_file_arrives_once_and_no_continued_one(tmp_path: Path, kind: str, after: str) -> None:
     async with scale_at(kind, after, tmp_path) as scale:
         async with scale.reading():
@@ -209,7 +208,6 @@ async def test_a_large_copy_outlasts_a_restart(tmp_path: Path, after: str) -> No
 @KEEPING_WAYS
 @pytest.mark.parametrize("kind", ["file", pytest.param("sftp", marks=pytest.mark.slow)])
 @pytest.mark.parametrize("end", [b"", b"\n"])
-@pytest.mark.soak(ci_step=3)
 async def test_a_file_behind_a_waiting_one_is_not_lost(tmp_path: Path, kind: str, after: str, end: bytes) -> None:
     async with scale_at(kind, after, tmp_path, WRITTEN | {"order": "mtime"}) as scale, scale.reading():
         scale.put(b"0,1", "older.csv", age_s=5)

@@ -118,7 +118,6 @@ async def test_what_partners_send_is_decrypted_to_the_same_bytes(peer: GnuPG) ->
 
 
 @pytest.mark.parametrize("steps", [DECRYPT, f"{DECRYPT}, {SPLIT}"], ids=["whole", "rows"])
-@pytest.mark.soak(ci_step=2)
 async def test_nothing_of_a_body_passes_unless_it_is_whole_encrypted_and_signed_by_the_partner(peer, steps) -> None:
     good, armored = peer.wrap(ROWS, "-z0"), peer.wrap(ROWS, "--armor")
     large = peer.wrap(ROWS + b"3,Al\n" * 50_000, "-z0")
@@ -378,7 +377,6 @@ def test_the_check_names_wrong_options_and_a_missing_gpg(tmp_path: Path, monkeyp
 
 
 @pytest.mark.parametrize("verb", ["decrypt", "encrypt", "sign", "verify"])
-@pytest.mark.soak(ci_step=4)
 def test_each_step_passes_the_plugin_check(verb: str) -> None:
     findings = check_shipped("step", f"pgp_{verb}")
     assert findings and [f"{item.rule}: {item.detail}" for item in findings if not item.passed] == []
@@ -388,7 +386,7 @@ HIDING = '[bus]\nhide = ["name"]\n[map.renamed]\nwho = "body.name"\n'
 RENAME = '{ read = "yaml" }, { map = "renamed" }, { write = "json" }'
 
 
-@pytest.mark.soak(ci_step=7)
+@pytest.mark.soak(ci_step=3)
 @pytest.mark.parametrize("form", [(), ("--armor",)])
 @pytest.mark.parametrize("is_at_target", [False, True])
 async def test_a_hidden_value_of_an_encrypted_body_stays_hidden_under_another_name(
@@ -417,7 +415,6 @@ def test_the_status_line_with_which_newer_gpg_repeats_its_exit_code_is_no_damage
 
 
 @pytest.mark.parametrize(("step", "to"), [(DECRYPT, "esb"), (VERIFY, "")], ids=["decrypt", "verify"])
-@pytest.mark.soak(ci_step=2)
 async def test_a_body_in_text_mode_is_refused_when_gpg_would_join_its_lines(peer: GnuPG, step: str, to: str) -> None:
     lines = random.Random(1).randbytes(150_000).hex("\n", 3).encode() + b"\n"
     async with running(peer, step) as bus:
@@ -427,7 +424,6 @@ async def test_a_body_in_text_mode_is_refused_when_gpg_would_join_its_lines(peer
 
 
 @pytest.mark.parametrize("steps", [VERIFY, f"{UNSIGNED}, {VERIFY}, {SPLIT}"], ids=["verify", "decrypt first"])
-@pytest.mark.soak(ci_step=2)
 async def test_a_signed_body_is_refused_when_gpg_would_leave_out_a_part(peer: GnuPG, steps: str) -> None:
     binary, armored = peer.wrap(ROWS, to=""), peer.wrap(ROWS, "--armor", to="")
     bzip2 = peer.wrap(ROWS, "--compress-algo=bzip2", to="")

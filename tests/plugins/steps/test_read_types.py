@@ -88,7 +88,7 @@ def test_each_format_is_tried() -> None:
     assert {*FORMATS, *WITHOUT_NAMED_VALUES} == set(CODECS)
 
 
-@pytest.mark.soak(ci_step=5)
+@pytest.mark.soak(ci_step=2)
 @pytest.mark.slow
 @pytest.mark.parametrize("name", FORMATS)
 @pytest.mark.parametrize("way", ["types", "shape"])
@@ -384,7 +384,6 @@ def test_explain_and_test_read_with_the_shape(tmp_path: Path) -> None:
         ("lines.quantity", ', { split = "body.lines" }', ""),
     ],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_a_path_of_types_that_never_occurs_is_logged(
     path: str, split: str, logged: str, caplog: pytest.LogCaptureFixture
 ) -> None:

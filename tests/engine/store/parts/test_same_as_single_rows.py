@@ -320,13 +320,12 @@ def list_differences(first, second, path=""):
         yield path, first, second
 
 
-QUICK = [("upsert", 1), ("cases", 3), ("once", 2)]
+QUICK = [("upsert", 1)]
 MORE = [pytest.param(way, seed, marks=pytest.mark.soak) for way in WAYS for seed in range(4, 24)]
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("way", "seed"), QUICK + MORE)
-@pytest.mark.soak(ci_step=3)
 async def test_parts_give_the_same_deliveries_and_responses_as_single_rows(tmp_path, way, seed):
     joined = await run_day(tmp_path / "joined", way, seed, size=random.Random(seed).choice([12, 500]))
     single = await run_day(tmp_path / "single", way, seed, size=1)

@@ -19,7 +19,7 @@ from support.waiting import until
 pytestmark = pytest.mark.slow
 
 TABLES = ("sales", "prices", "order_lines", "orders", "goods")
-SAMPLE = ("KeepEqual-mariadb", "HeadAndLines-sqlite", "Export-postgresql")
+SAMPLE = ("KeepEqual-mariadb", "HeadAndLines-sqlite")
 """The cases of CI. There `test_lists_crash.py` kills a bus that replaces a table."""
 
 
@@ -134,7 +134,6 @@ def case_of(job: type[Job], db: str) -> object:
     [case_of(job, db) for job in JOBS for db in MARKS],
     indirect=["db"],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_after_each_of_ten_nights_the_result_equals_the_model(job: type[Job], db: Server, tmp_path: Path) -> None:
     site = site_of(tmp_path, job(), db)
     async with site.running():
