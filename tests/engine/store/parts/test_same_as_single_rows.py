@@ -321,7 +321,8 @@ def list_differences(first, second, path=""):
 
 
 QUICK = [("upsert", 1)]
-MORE = [pytest.param(way, seed, marks=pytest.mark.soak) for way in WAYS for seed in range(4, 24)]
+OTHER_SEEDS = [("cases", 3), ("once", 2), *((way, seed) for way in WAYS for seed in range(4, 24))]
+MORE = [pytest.param(way, seed, marks=pytest.mark.soak) for way, seed in OTHER_SEEDS]
 
 
 @pytest.mark.slow
