@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
+from jinja2 import FileSystemBytecodeCache
 from support import forked
 from support.paths import CORPORA
 from support.servers.activemq import Classic, running_classic
@@ -31,12 +32,13 @@ from support.servers.rabbit import Rabbit
 from support.servers.seaweedfs import running_seaweedfs
 from support.servers.tls_rabbit import Guarded, guard
 
+from esb.hooks import list_features
 from esb.plugin.registry import load_plugins
 
 pytest_plugins = [
     "support.tiers", "support.processor_time", "support.empty_store", "support.installed_wheel",
     "support.parallel", "support.page_choice", "support.store_rules", "support.servers.chromium",
-    "support.forked_plans", "support.resume",
+    "support.forked_children", "support.resume",
 ]  # fmt: skip
 
 MEMORY_FOLDER = "/dev/shm"
@@ -123,6 +125,18 @@ def entry_points_read_once() -> Iterator[None]:
         patch.setattr("esb.plugin.registry.entry_points", lambda group: read(group, tuple(sys.path)))
         load_plugins()  # declares the rules of the shipped formats, also for tests without a configuration
         yield
+
+
+@pytest.fixture(scope="session", autouse=True)
+def templates_compiled_once(tmp_path_factory: pytest.TempPathFactory) -> None:
+    """Each process of a run would take seconds to compile the templates of the page."""
+    if "page" not in list_features():
+        return
+    from esb.features.page import rendering
+
+    folder = tmp_path_factory.getbasetemp() / "compiled-templates"
+    folder.mkdir(exist_ok=True)
+    rendering._environment().bytecode_cache = FileSystemBytecodeCache(str(folder))
 
 
 @pytest.fixture(scope="session")

@@ -83,8 +83,8 @@ def all_gone(*names: str) -> list[str]:
 
 
 @pytest.mark.rabbitmq
-def test_the_demo_on_rabbitmq_loses_nothing_and_ends_by_ctrl_c_with_all_its_processes() -> None:
-    with made("demo-rabbit", "KEEP=1") as process:
+def test_the_demo_on_rabbitmq_loses_nothing_and_ends_by_ctrl_c_with_all_its_processes(with_forks: str) -> None:
+    with made("demo-rabbit", "KEEP=1", with_forks) as process:
         output = read_until(process, "esb runs until Ctrl-C")
         assert "60 orders were accepted, 60 arrived in the archive, 0 are lost." in output
         assert "every message is accounted for" in output
