@@ -276,7 +276,10 @@ async def test_the_status_names_the_next_export(db: Server, tmp_path: Path) -> N
         assert route["next_run"]
 
 
-def fill(db: Server, count: int, text: str = "'some remark about the sale'") -> None:
+REMARK = "'some remark about the sale'"
+
+
+def fill(db: Server, count: int, text: str = REMARK) -> None:
     numbers = {
         "postgresql": f"generate_series(1, {count}) AS n (i)",
         "mariadb": f"(SELECT seq AS i FROM seq_1_to_{count}) AS n",
@@ -490,17 +493,19 @@ async def test_the_log_names_a_driver_that_holds_a_large_export_whole(db, tmp_pa
     assert caplog.text.count("holds the whole export") == (is_held and rows > 4)
 
 
-MILLION_ROWS = [pytest.param(name, 1_000_000, marks=[*marks, pytest.mark.soak]) for name, marks in MARKS.items()]
+WIDE_ROWS = pytest.param("postgresql", 60_000, "repeat('x', 2500)", id="wide", marks=MARKS["postgresql"])
+"""Their 150 MB are more than the process may hold, and take far less time than a million rows."""
+MILLION_ROWS = [
+    pytest.param(name, 1_000_000, REMARK, id=name, marks=[*marks, pytest.mark.soak]) for name, marks in MARKS.items()
+]
 
 
-@pytest.mark.parametrize(
-    ("db", "rows"), [pytest.param("postgresql", 300_000, marks=MARKS["postgresql"]), *MILLION_ROWS], indirect=["db"]
-)
+@pytest.mark.parametrize(("db", "rows", "note"), [WIDE_ROWS, *MILLION_ROWS], indirect=["db"])
 async def test_many_rows_are_exported_in_little_memory_in_spite_of_a_kill(
-    db: Server, rows: int, tmp_path: Path
+    db: Server, rows: int, note: str, tmp_path: Path
 ) -> None:
     """A reset asks for the only run, so that no second export has begun when the memory is read."""
-    fill(db, rows)
+    fill(db, rows, note)
     written(tmp_path, config(db, 'query = "SELECT * FROM t", export = { cron = "0 2 1 1 *" }'))
     bus = BusProcess(tmp_path, fork=False)
     async with bus.running():
