@@ -92,17 +92,10 @@ def assert_same_results(releases: Sequence[Release], generate: Generator, draw: 
         assert any(result.startswith("done") for result in old_results)
 
 
+@pytest.mark.parametrize("share", [SAMPLE_SHARE, pytest.param(1.0, marks=pytest.mark.soak)])
 @pytest.mark.parametrize("generate", GENERATORS)
 @pytest.mark.soak(ci_step=2)
-def test_a_sample_of_documents_has_the_results_of_the_last_release(
-    releases: Sequence[Release], generate: Generator, tmp_path: Path
+def test_documents_have_the_results_of_the_last_release(
+    releases: Sequence[Release], generate: Generator, share: float, tmp_path: Path
 ) -> None:
-    assert_same_results(releases, generate, Draw(Random(2), SAMPLE_SHARE), tmp_path)
-
-
-@pytest.mark.parametrize("generate", GENERATORS)
-@pytest.mark.soak(ci_step=len(GENERATORS))
-def test_all_documents_have_the_results_of_the_last_release(
-    releases: Sequence[Release], generate: Generator, tmp_path: Path
-) -> None:
-    assert_same_results(releases, generate, Draw(Random(2), share=1.0), tmp_path)
+    assert_same_results(releases, generate, Draw(Random(2), share), tmp_path)

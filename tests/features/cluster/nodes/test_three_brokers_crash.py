@@ -13,13 +13,16 @@ from support.waiting import prolong_fault
 
 @pytest.mark.timeout(600)
 @pytest.mark.rabbitmq
-@pytest.mark.parametrize("loses_majority", [False, pytest.param(True, marks=pytest.mark.soak)], ids=["one", "two"])
+@pytest.mark.parametrize(
+    ("loses_majority", "pause"),
+    [pytest.param(False, 0.5, id="one"), pytest.param(True, 0.1, id="two", marks=pytest.mark.soak)],
+)
 async def test_nothing_is_lost_when_a_leader_freezes_and_one_or_two_of_three_brokers_die(
-    loses_majority: bool, tmp_path: Path
+    loses_majority: bool, pause: float, tmp_path: Path
 ) -> None:
     with cluster(tmp_path / "brokers") as brokers:
         hosts = ",".join(f"127.0.0.1:{node.port}" for node in brokers)
-        run = ClusterRun(tmp_path / "nodes", f"amqp://guest:guest@{hosts}/?heartbeat=2", pause=0.1, enough=2_000)
+        run = ClusterRun(tmp_path / "nodes", f"amqp://guest:guest@{hosts}/?heartbeat=2", pause=pause, enough=2_000)
 
         async def leader_stands_still(run: ClusterRun) -> None:
             """It keeps its connections, and says nothing for longer than the heartbeat."""
