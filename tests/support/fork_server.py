@@ -57,6 +57,7 @@ def preload() -> None:
                 with suppress(ImportError):  # a command that needs the module meets the error itself
                     importlib.import_module(module.name)
     _fill_caches()
+    _reserve_no_memory()
     gc.freeze()
     gc.enable()
 
@@ -70,6 +71,24 @@ def _fill_caches() -> None:
     installed, path = registry.entry_points(group="esb"), sys.path[1:]
     registry.entry_points = lambda group: installed if sys.path == path else entry_points(group=group)
     found(BEGIN + USUAL_ROUTES)
+
+
+def _reserve_no_memory() -> None:
+    """The reserve of a store in /dev/shm becomes a sparse file, because the kernel would clear all of its 64 MB.
+
+    A small disk that a test mounts is another device, and gets a real reserve."""
+    from esb.engine.store.sqlite.disk_reserve import RESERVE_BYTES
+
+    allocate = os.posix_fallocate
+    memory = Path("/dev/shm").stat().st_dev
+
+    def allocate_on_disks(file: int, offset: int, length: int) -> None:
+        if length == RESERVE_BYTES and os.fstat(file).st_dev == memory:
+            os.ftruncate(file, offset + length)
+        else:
+            allocate(file, offset, length)
+
+    os.posix_fallocate = allocate_on_disks
 
 
 def _is_common(name: str) -> bool:
