@@ -149,7 +149,6 @@ def test_no_json_string_under_a_secret_name_survives(value: str) -> None:
 
 @pytest.mark.parametrize("piece", ["a", '"a":[', '"a":"', "<a>", "a=", '"card":['])
 @pytest.mark.slow
-@pytest.mark.soak(ci_step=5)
 def test_no_text_makes_masking_slow(piece: str) -> None:
     """Work that grows with the square of this length would not end within the time limit of a test."""
     assert mask(piece * (3_000_000 // len(piece))).startswith(piece.removesuffix("["))

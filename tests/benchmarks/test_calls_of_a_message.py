@@ -103,7 +103,6 @@ def plan(planner, body):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", MAX_CONVERSION_CALLS)
-@pytest.mark.soak(ci_step=3)
 async def test_the_conversion_of_a_document_stays_within_its_calls(name, tmp_path):
     """Only the planner runs. A bus would begin a slow plan again in a thread, so the load would change the count."""
     from jobs import JOBS

@@ -301,7 +301,6 @@ def test_a_full_store_has_its_messages_delivered_and_kept(tmp_path: Path) -> Non
 @pytest.mark.parametrize(
     ("name", "product", "places"), [("from_mllp", "bare_loop", {"sink"}), ("table_routing", "esb", {"a", "b", "c"})]
 )
-@pytest.mark.soak(ci_step=2)
 async def test_a_product_makes_what_the_job_expects(name: str, product: str, places: set[str], tmp_path: Path) -> None:
     import products
     from ends import Receiver, Senders

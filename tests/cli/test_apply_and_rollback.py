@@ -158,7 +158,6 @@ def test_a_stopped_bus_refuses_apply(tmp_path: Path, words: tuple[str, ...]) -> 
 
 
 @pytest.mark.parametrize("words", [(), ("--workers", "2")])
-@pytest.mark.soak(ci_step=2)
 def test_a_saved_configuration_is_reloaded_and_an_invalid_one_leaves_the_old_one_serving(
     tmp_path: Path, words: tuple[str, ...]
 ) -> None:

@@ -154,7 +154,6 @@ def test_no_command_that_only_asks_the_bus_loads_the_model_a_plugin_or_a_lookup(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("workers", ["1", "2"])
-@pytest.mark.soak(ci_step=2)
 def test_the_bus_loads_changed_files_once_and_gives_their_errors(
     shop: CommandBus, monkeypatch: pytest.MonkeyPatch, workers: str
 ) -> None:

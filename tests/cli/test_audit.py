@@ -209,7 +209,6 @@ def test_records_of_an_earlier_release_stay_and_join_the_chain(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("archive", ARCHIVES_WITHOUT_CHAIN, ids=lambda archive: archive.name)
-@pytest.mark.soak(ci_step=2)
 def test_the_journals_that_a_release_has_written_stay_also_of_a_former_worker(
     bus: CommandBus, tmp_path: Path, archive: Path
 ) -> None:
@@ -272,7 +271,6 @@ def test_the_chain_outlasts_the_encryption_of_its_store(bus: CommandBus, tmp_pat
 
 @pytest.mark.slow
 @pytest.mark.parametrize("workers", [1, 2])
-@pytest.mark.soak(ci_step=2)
 def test_a_command_records_its_view_of_a_running_bus_once(bus: CommandBus, tmp_path: Path, workers: int) -> None:
     (tmp_path / "in").mkdir()
     with bus.running("--workers", str(workers)):

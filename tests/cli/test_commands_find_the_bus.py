@@ -90,7 +90,6 @@ def test_a_relative_path_finds_the_files_of_steps(shop: CommandBus) -> None:
 
 
 @pytest.mark.parametrize("workers", ["1", "2"])
-@pytest.mark.soak(ci_step=2)
 def test_commands_need_no_key_beside_tcp_and_survive_a_changed_address(shop: CommandBus, workers: str) -> None:
     port = free_port()
     Path("shop/routes.toml").write_text(on_tcp(port))

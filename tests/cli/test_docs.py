@@ -107,7 +107,6 @@ def test_a_command_points_to_the_pages_that_have_its_name_in_theirs() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("topic", ["E999", "../xyzzy", "/", "*", "(", "#", "日本"])
-@pytest.mark.soak(ci_step=3)
 def test_an_unknown_code_a_path_or_a_pattern_is_no_topic(topic: str) -> None:
     code, output = run_command("docs", topic)
     assert (code, output.startswith(f'no topic "{topic}"')) == (2, True)

@@ -205,7 +205,6 @@ async def test_a_script_applies_with_yes_and_learns_when_that_is_not_possible(sh
 
 @pytest.mark.slow
 @pytest.mark.parametrize("words", [("apply", "--yes"), ("rollback",)])
-@pytest.mark.soak(ci_step=2)
 async def test_a_change_warns_of_waiting_deliveries_or_updates_them(shop: Path, words: tuple[str, ...]) -> None:
     async with running(shop):
         await typed(shop, "pause", "target", "out", "--reason", "wrong")

@@ -91,7 +91,6 @@ def shop(tmp_path: Path) -> Iterator[Shop]:
 
 
 @pytest.mark.parametrize("workers", ["1", "2"])
-@pytest.mark.soak(ci_step=2)
 def test_one_command_finds_and_repairs_all_kinds(tmp_path: Path, workers: str) -> None:
     shop, fixed = Shop(tmp_path), tmp_path / "fixed.json"
     with (tmp_path / "routes.toml").open("a") as file:

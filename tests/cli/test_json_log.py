@@ -134,7 +134,6 @@ def syslog_input(tmp_path: Path) -> Iterator[Path]:
         ("splunk", "/services/collector/event", {"authorization": "Splunk HEC-TOKEN"}, {}),
     ],
 )
-@pytest.mark.soak(ci_step=3)
 def test_syslog_ng_ships_each_line_also_after_a_failure(syslog_input: Path, kind: str, path: str, login, added):
     folder = syslog_input.parent
     with receiving() as receiver:

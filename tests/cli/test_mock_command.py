@@ -34,7 +34,6 @@ to = ["out"]
 """
 
 
-@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize("reply", ['{"eur": "1.25"}', "<eur>1.25</eur>"])
 def test_the_bus_classifies_a_scripted_reply_like_a_real_one(reply: str, tmp_path: Path) -> None:
     bus = CommandBus(tmp_path, CONFIG.replace("PORT", str(free_port())))

@@ -82,7 +82,6 @@ def is_retried(code: int) -> bool:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("workers", [1, 2])
-@pytest.mark.soak(ci_step=2)
 async def test_the_bus_is_ready_when_its_port_is_open_and_sighup_stops_it(
     tmp_path: Path, systemd: NotifySocket, workers: int
 ) -> None:
@@ -164,7 +163,6 @@ async def test_without_a_manager_a_missing_secret_keeps_its_exit_code(tmp_path: 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("obstacle", ["lock", "port"])
-@pytest.mark.soak(ci_step=2)
 async def test_a_locked_store_or_a_taken_admin_port_is_retried(
     tmp_path: Path, systemd: NotifySocket, obstacle: str
 ) -> None:

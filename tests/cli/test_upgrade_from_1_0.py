@@ -129,7 +129,6 @@ def stop_before_upgrade(folder: Path, text: str, change: tuple[str, str]) -> Com
 
 
 @pytest.mark.parametrize("change", REFUSED_TODAY)
-@pytest.mark.soak(ci_step=3)
 def test_a_start_asks_for_the_signatures_of_a_configuration_that_cannot_run(
     change: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

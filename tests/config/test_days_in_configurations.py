@@ -30,7 +30,6 @@ def write(file: Path, text: str) -> None:
         ('{ map = "m" }, { write = "json" }', f"[map.m]\nday = 'default({DAY}, null)'"),
     ],
 )
-@pytest.mark.soak(ci_step=3)
 def test_a_date_that_is_written_out_is_a_day(tmp_path: Path, steps: str, more: str) -> None:
     assert "W45" not in configure(tmp_path, steps, more)
     assert delivered(tmp_path, {"day": "01.01.2027"}).strip('"[]{}').endswith("2027-01-01")

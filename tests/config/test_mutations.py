@@ -63,7 +63,6 @@ def problems_of(file: Path) -> list[Problem]:
         return list(error.problems)
 
 
-@pytest.mark.soak(ci_step=4)
 @pytest.mark.parametrize("seed", range(8))
 def test_a_mutated_configuration_never_crashes_the_check_and_each_fault_has_a_place(seed: int, tmp_path: Path) -> None:
     chance = random.Random(seed)

@@ -388,7 +388,6 @@ def moved(folder: Path, addresses: dict[str, str]) -> None:
 
 
 @pytest.mark.parametrize("name", BUSES)
-@pytest.mark.soak(ci_step=3)
 async def test_a_bus_of_the_compose_file_routes_orders_and_has_its_page_behind_the_login(
     name: str, broker: Rabbit, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:

@@ -85,6 +85,7 @@ WITHOUT = {
 
 @pytest.mark.parametrize("code", SHOWN)
 @pytest.mark.slow
+@pytest.mark.soak(ci_step=4)
 def test_the_example_of_a_page_gives_what_the_page_shows(
     code: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

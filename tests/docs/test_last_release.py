@@ -167,7 +167,6 @@ def test_each_difference_has_its_reason_and_each_reason_a_difference(is_whole: b
 
 
 @pytest.mark.parametrize("change", BROKEN_BY_0_5, ids=lambda change: change.why)
-@pytest.mark.soak(ci_step=len(BROKEN_BY_0_5))
 def test_the_generators_find_what_version_0_5_has_broken(change: Change, open_release: OpenRelease) -> None:
     """Only the generated routes that the line names are run, to save time."""
     named = re.compile(change.route)

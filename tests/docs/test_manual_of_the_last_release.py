@@ -115,6 +115,7 @@ def assert_same_results(comparison: Comparison, name: str) -> None:
 
 
 @programs(list_pages())
+@pytest.mark.soak(ci_step=1)
 def test_a_page_gives_the_results_of_its_release(name: str, manual: Path, comparison: Comparison) -> None:
     comparison.follow(blocks(manual / name))
     assert_same_results(comparison, name)

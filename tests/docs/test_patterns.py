@@ -16,6 +16,7 @@ NAMES = sorted(page.stem for page in PAGES.glob("*.md") if page.stem != "README"
 
 @pytest.mark.parametrize("name", NAMES)
 @pytest.mark.slow
+@pytest.mark.soak(ci_step=4)
 def test_the_example_of_a_pattern_does_what_its_page_shows(
     name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -108,7 +108,6 @@ MANY = (["esb", "esb", "broker", "esb", "esb"], 960)
         pytest.param("quorum", 2, *MANY, id="workers", marks=pytest.mark.soak),
     ],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_each_order_has_one_key_at_the_api_and_one_row_in_the_file(
     broker, tmp_path, has_ids, queue_type, workers, victims, orders
 ):

@@ -47,7 +47,6 @@ def build(folder: Path, link: str) -> subprocess.CompletedProcess[str]:
 
 
 @pytest.mark.parametrize("link", ["gone.md", "queues.md#gone", "#gone", "../CHANGELOG.md#gone"])
-@pytest.mark.soak(ci_step=6)
 def test_a_dead_link_or_anchor_fails_the_build(tmp_path: Path, link: str) -> None:
     built = build(tmp_path, link)
     assert built.returncode == 1

@@ -77,13 +77,13 @@ def list_faults(week: Week, differences: Sequence[Difference], changes: Sequence
 
 
 @pytest.mark.parametrize("week", list_weeks())
+@pytest.mark.soak(ci_step=1)
 def test_each_difference_has_its_reason_and_each_reason_a_difference(week: Week, open_release: OpenRelease) -> None:
     faults = list_faults(week, compare(open_release(LAST_RELEASE), open_release(None), week), CHANGES)
     assert not faults, "\n".join(faults)
 
 
 @pytest.mark.parametrize(("week", "was", "now"), [pytest.param(*rest, id=name) for name, *rest in BROKEN_BY_0_6])
-@pytest.mark.soak(ci_step=len(BROKEN_BY_0_6))
 def test_the_weeks_find_what_version_0_6_has_broken(week: Week, was: str, now: str, open_release: OpenRelease) -> None:
     differences = compare(open_release("8ab15b27"), open_release("fc5df87e"), week)
     assert any(re.search(was, found.was) and re.search(now, found.now) for found in differences)

@@ -294,7 +294,6 @@ async def test_a_part_that_was_not_compared_is_named_and_the_plan_does_not_say_n
 @pytest.mark.parametrize(
     "text", [*BY_EDGE.values(), FOUND["nested call that asks"][0], FOUND["steps of an undo target"][0]]
 )
-@pytest.mark.soak(ci_step=3)
 async def test_a_change_without_effect_that_was_compared_says_none(text: str) -> None:
     _, [line] = await plan(text, "body.n * 7", "7 * body.n")
     assert line.startswith("none of the last")
@@ -334,7 +333,6 @@ RARELY = "if = 'body.n > 99' }"
         (route("r", f"{{ set = {{ 'body.p' = 'lookup(body.t, \"A\")' }}, {RARELY}, {WRITE}"), "not compared: route r, step set"),
     ],
 )  # fmt: skip
-@pytest.mark.soak(ci_step=3)
 async def test_the_review_of_a_table_finds_each_use_or_names_it(tmp_path: Path, text: str, line: str) -> None:
     config = HEAD.replace('name = "b"', 'admin = "127.0.0.1:1"') + text + TABLE
     files = {"lookups/sites.csv": b"code,plant\nA,1000\n", "maps/letter.txt": f"{{{{ {PLANT} }}}}".encode()}

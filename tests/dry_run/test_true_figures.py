@@ -112,7 +112,6 @@ def count_told(impact: Any) -> tuple[Any, Any]:
     return +Counter(deliveries), +messages
 
 
-@pytest.mark.soak(ci_step=4)
 @pytest.mark.parametrize("seed", range(4))
 async def test_each_count_of_a_review_and_a_plan_is_what_a_real_run_sends(tmp_path: Path, seed: int) -> None:
     dice = random.Random(seed)

@@ -91,7 +91,6 @@ def with_ways(folder: Path, target: str = 'deadly = "x"', steps: str = "", more:
 
 
 @pytest.mark.parametrize("way", ["task", "thread", "library", "memory"])
-@pytest.mark.soak(ci_step=4)
 async def test_a_delivery_that_ends_the_process_while_it_seems_to_wait_is_parked_r15(tmp_path: Path, way: str) -> None:
     running_bus = with_ways(tmp_path)
     (tmp_path / "drop" / "a.txt").write_text(way)

@@ -207,6 +207,7 @@ async def send_until_known(port: int, keys: list[str], running_bus: BusProcess) 
 
 
 @pytest.mark.parametrize(("place", "when", "count"), DEATHS)
+@pytest.mark.soak(ci_step=1)
 async def test_a_crash_at_any_point_loses_nothing_and_makes_no_second_message(
     tmp_path: Path, place: str, when: str, count: int
 ) -> None:

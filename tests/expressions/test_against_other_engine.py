@@ -41,7 +41,6 @@ def absorbed(text: str, mine: Any, other: Any) -> bool:
     return other == FAILED and mine != FAILED and (".all(" in text or ".exists(" in text)
 
 
-@pytest.mark.soak(ci_step=6)
 @pytest.mark.parametrize("series", range(6))
 @given(st.integers(0, 2**48))
 @settings(max_examples=100, deadline=None)
@@ -177,7 +176,6 @@ def test_tokens_in_a_row_are_an_expression_or_have_findings_within_the_text(word
             assert all(0 <= found.offset <= len(text) and found.length > 0 for found in problems.findings)
 
 
-@pytest.mark.soak(ci_step=3)
 @pytest.mark.parametrize("series", range(3))
 @given(st.integers(0, 2**48))
 @settings(max_examples=100, deadline=None)

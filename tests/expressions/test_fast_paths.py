@@ -34,7 +34,6 @@ def outcome(text: str, scope: Scope) -> str:
 @pytest.mark.parametrize("name", ["int", "decimal"])
 @pytest.mark.parametrize("mark", ["", ".", ",", "?"])
 @pytest.mark.slow
-@pytest.mark.soak(ci_step=3)
 def test_a_text_is_converted_like_one_of_another_class(name: str, mark: str) -> None:
     for item in VALUES:
         plain = Scope(body=item)

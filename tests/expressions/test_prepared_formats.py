@@ -59,7 +59,6 @@ def test_a_prepared_call_equals_the_general_one(monkeypatch: pytest.MonkeyPatch)
 @pytest.mark.slow
 @pytest.mark.parametrize("text", ["int(body)", "decimal(body)"])
 @pytest.mark.parametrize("mark", ["", ".", ",", "?"])
-@pytest.mark.soak(ci_step=3)
 def test_a_usual_number_is_converted_like_any_other(text: str, mark: str, monkeypatch: pytest.MonkeyPatch) -> None:
     dice = Random(3)
     values = [number_value(dice) for _ in range(1000)]

@@ -145,6 +145,7 @@ async def run_with_kills(folder: Path, kills: int, *words: str, names: str = "a"
 
 @each_count
 @pytest.mark.parametrize("words", [(), ("--workers", "2")], ids=["one process", "workers"])
+@pytest.mark.soak(ci_step=1)
 async def test_every_answered_request_has_its_record_after_kills(tmp_path, kills, words):
     load = await run_with_kills(tmp_path, kills, *words)
     assert set(load.arrivals.values()) == {1}

@@ -100,7 +100,6 @@ async def promote_canary(tables: TableBus, number: int) -> None:
 
 
 @pytest.mark.parametrize("change", [edit_table, change_and_roll_back, promote_canary])
-@pytest.mark.soak(ci_step=3)
 async def test_only_the_configurations_that_the_bus_keeps_on_purpose_stay_in_memory(
     tables: TableBus, tmp_path: Path, change: Callable[[TableBus, int], Awaitable[None]]
 ) -> None:
@@ -161,7 +160,6 @@ LARGE = {
 
 
 @pytest.mark.parametrize("kind", LARGE)
-@pytest.mark.soak(ci_step=4)
 async def test_the_estimated_size_of_a_configuration_is_near_its_memory(kind: str) -> None:
     text, files = LARGE[kind]
     async with open_harness(text, files=files) as harness:

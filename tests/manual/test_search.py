@@ -48,7 +48,6 @@ def write_manual(folder: Path, pages: dict[str, str]) -> Path:
         (SECOND_WEEK_QUESTIONS, 2, 29),
     ],
 )
-@pytest.mark.soak(ci_step=6)
 def test_one_of_the_first_hits_answers_a_question(questions: dict[str, str], first: int, least: int) -> None:
     hits = {question: find(question)[:first] for question in questions}
     missed = {key: hits[key] for key in hits if not any(re.search(questions[key], hit) for hit in hits[key])}

@@ -87,6 +87,7 @@ def differing(texts):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ENVIRONMENT.functions)
+@pytest.mark.soak(ci_step=4)
 def test_a_function_takes_a_typed_text(name):
     function = ENVIRONMENT.functions[name]
     if function.has_key:

@@ -319,7 +319,6 @@ async def test_only_a_trusted_target_is_pipelined(trusted: bool) -> None:
         ("hl7", """{ set = { "body.PID.5.2" = '"JANE"' } }""", "MSH|^~\\&|A\rPID|1||||DOE\r", True),
     ],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_a_tree_follows_the_rules_that_its_codec_declares(
     codec: str, step: str, body: str, passes_only_with_rules: bool
 ) -> None:

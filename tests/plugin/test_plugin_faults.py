@@ -129,7 +129,6 @@ async def test_a_plugin_that_changes_the_state_of_the_process_does_not_stop_the_
 
 
 @pytest.mark.parametrize("where", ["step-http", "split-file", "target"])
-@pytest.mark.soak(ci_step=4)
 async def test_a_message_that_kills_the_process_is_set_aside_after_three_crashes(tmp_path: Path, where: str) -> None:
     """A kill by the kernel for lack of memory looks the same, and must not repeat for ever either (R15)."""
     step = 'do = [{ faulty = "" }]\nto = ["out"]'

@@ -267,7 +267,6 @@ def esb_steps():
         ("CALL", "esb.Incoming(body=b'', claim='1') and", "source_id"),
     ],
 )
-@pytest.mark.soak(ci_step=4)
 def test_the_plugin_check_fails_and_names_the_present_name(place: str, text: str, present: str, tmp_path: Path) -> None:
     code = STEP_FILE.replace(place, text).replace("MEMBER", "").replace("ARGUMENT", "").replace("CALL", "")
     (tmp_path / "own.py").write_text(code)

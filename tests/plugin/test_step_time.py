@@ -30,7 +30,6 @@ with dog.watching():
 
 @pytest.mark.parametrize("call", ['dog.guard("r", step)', 'asyncio.run(dog.run_in_thread("r", 0, step))'])
 @pytest.mark.slow
-@pytest.mark.soak(ci_step=2)
 def test_a_pause_of_the_process_stops_no_step(call: str) -> None:
     with subprocess.Popen([sys.executable, "-c", PAUSED.replace("CALL", call)]) as process:
         assert os.WIFSTOPPED(os.waitpid(process.pid, os.WUNTRACED)[1])

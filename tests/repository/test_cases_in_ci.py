@@ -1,4 +1,4 @@
-"""Every test function has a case in CI. The mark `soak` is only for repeats.
+"""Every test function has a case in CI. The mark `soak` is only for further cases.
 
 Marks come from parameters and fixtures too, so the rule reads the collected tests. `make test` collects them all."""
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 import subprocess
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import Any
@@ -17,8 +17,10 @@ TIERS = {
     "quick": "needs Python alone: `make test`. A test without the mark of another tier is in this one",
     "slow": "needs Python alone, but starts processes or takes over an eighth of a second: `make test-slow`",
     "server": "needs a server or a system program: `make test-servers`. The mark of any server gives this one",
-    "soak": "repeats what CI tests: `make soak`. With `ci_step=3` on a function, each third case stays in CI",
+    "soak": "further cases of what CI tests: `make soak`. With `ci_step=3` on a function, each third case stays in CI",
 }
+MAX_VARIANTS = 8
+"""A function with more cases counts as made from a list. With 0, CI runs all variants."""
 COLLECTED = pytest.StashKey[list[pytest.Item]]()
 """The tests of all tiers."""
 _SERVER_OF_PROGRAM = {program: name for name, server in SERVERS.items() for program in server.programs}
@@ -66,16 +68,31 @@ def function_of(item: pytest.Item) -> str:
 
 
 def mark_repeats(items: list[pytest.Item]) -> None:
-    """Of a function with `soak(ci_step=3)`, the first, the fourth and each further third case keep their tier."""
-    counts: Counter[str] = Counter()
+    """Moves the cases that CI leaves out into the tier `soak`."""
+    cases: defaultdict[str, list[pytest.Item]] = defaultdict(list)
     for item in items:
-        mark = item.get_closest_marker("soak")
-        if mark is None or tier_of(item) == "soak":
-            continue
-        function = function_of(item)
-        if counts[function] % mark.kwargs["ci_step"]:
-            item.add_marker("soak")
-        counts[function] += 1
+        if tier_of(item) != "soak":
+            cases[function_of(item)].append(item)
+    for function_cases in cases.values():
+        in_ci = set(choose_cases_for_ci(function_cases))
+        for item in function_cases:
+            if item not in in_ci:
+                item.add_marker("soak")
+
+
+def choose_cases_for_ci(cases: list[pytest.Item]) -> list[pytest.Item]:
+    """Of a few variants that are not quick, CI runs the first with each set of servers. It runs each member of a list.
+
+    The mark `soak(ci_step=3)` chooses the first, the fourth and each further third case instead."""
+    if mark := cases[0].get_closest_marker("soak"):
+        return cases[:: mark.kwargs["ci_step"]]
+    if len(cases) > MAX_VARIANTS:
+        return cases
+    first_by_servers: dict[tuple[str, ...], pytest.Item] = {}
+    for item in cases:
+        if tier_of(item) != "quick":
+            first_by_servers.setdefault(tuple(servers_of(item)), item)
+    return [*in_tiers(cases, ["quick"]), *first_by_servers.values()]
 
 
 @pytest.hookimpl(tryfirst=True)

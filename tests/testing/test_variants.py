@@ -213,7 +213,6 @@ def test_the_command_names_the_tests_whose_message_is_not_utf_8(tmp_path: Path) 
 @pytest.mark.parametrize(
     "expect", ["bodies = { erp = ['{}'] }", "holds = { erp = 'true' }", 'ends = { erp = "delivered" }']
 )
-@pytest.mark.soak(ci_step=3)
 def test_the_command_begins_with_any_test_that_expects_a_delivery(tmp_path: Path, expect: str) -> None:
     given = 'given = {{ file = "{0}.xml", source = {{ name = "{0}" }} }}\n'
     test = ('[[test]]\nname = "{0}"\nroute = "orders"\n' + given + "expect = {{ {1} }}\n").format

@@ -65,7 +65,6 @@ def saved(text: str) -> list[bytes | str]:
         ("", "für\r\nzwei", "für\nzwei\n"),
     ],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_the_spelling_of_the_wanted_result_does_not_count(tmp_path, steps, given, wanted):
     assert await failures(tmp_path, steps, given, *saved(wanted)) == [[]] * 4
 

@@ -16,7 +16,6 @@ from support.paths import ROOT
         ("docs/tasks/patterns/saga.md", "patterns", ["test_the_example_of_a_pattern_does_what_its_page_shows[saga]"]),
     ],
 )
-@pytest.mark.soak(ci_step=3)
 def test_the_slow_tests_of_a_page_are_chosen_and_no_others(page, files, wanted):
     options = ["--collect-only", "-q", "--tier=slow", "--tier=server", f"--page={page}", f"tests/docs/test_{files}.py"]
     found = subprocess.run([sys.executable, "-m", "pytest", *options], cwd=ROOT, capture_output=True, text=True).stdout

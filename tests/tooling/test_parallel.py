@@ -45,7 +45,6 @@ def run_in_processes(folder: Path, count: int, **files: str) -> subprocess.Compl
 
 @pytest.mark.slow
 @pytest.mark.parametrize("count", [1, 2])
-@pytest.mark.soak(ci_step=2)
 def test_a_failure_and_a_death_fail_the_run_and_the_other_tests_go_on(tmp_path: Path, count: int) -> None:
     run = run_in_processes(tmp_path, count, test_a=FAILING, test_b="def test_passes(): print('other output')")
     assert run.returncode == 1

@@ -48,7 +48,6 @@ def run_tests(folder: Path, *options: str) -> tuple[int, list[str]]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("processes", ["--processes=0", "--processes=2"])
-@pytest.mark.soak(ci_step=2)
 def test_only_the_tests_that_have_not_passed_run_again(processes: str, tmp_path: Path) -> None:
     (tmp_path / "test_sample.py").write_text(SAMPLE)
     (tmp_path / "broken").touch()

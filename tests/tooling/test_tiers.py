@@ -100,23 +100,43 @@ def test_a_server_needs_its_mark_and_a_missing_one_names_its_package(option: str
     assert "1 deselected" in output
 
 
+CASES = """
+import pytest
+from pytest import mark, param
+
+@mark.parametrize("case", "ab")
+def test_quick(case): pass
+
+@mark.slow
+@mark.parametrize("case", "cde")
+def test_variants(case): pass
+
+@mark.parametrize("case", ["f", param("g", marks=mark.slow), *(param(case, marks=mark.curl) for case in "hi")])
+def test_variants_with_a_server(case): pass
+
+@mark.slow
+@mark.parametrize("case", "123456789")
+def test_list(case): pass
+
+@mark.soak(ci_step=3)
+@mark.parametrize("case", [param("j", marks=mark.soak), *"klmn"])
+def test_sample(case): pass
+"""
+
+
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("mark", "arguments", "cases"),
-    [
-        ("soak(ci_step=3)", "--tier=quick", "a d"),
-        ("soak(ci_step=3)", "--tier=soak", "b c e"),
-        ("soak", "--tier=soak", "a b c d e"),
-        ("soak(ci_step=3)", "--tier=quick test_sample.py", "a b c d e"),
-    ],
-)
-def test_ci_has_a_sample_of_repeated_cases_and_soak_has_the_others(mark, arguments, cases, tmp_path: Path) -> None:
-    marks = f"@pytest.mark.{mark}\n@pytest.mark.parametrize('case', 'abcde')"
-    (tmp_path / "test_sample.py").write_text(f"import pytest\n{marks}\ndef test_it(case): pass")
+def test_ci_has_the_first_variants_all_lists_and_samples_and_soak_has_the_others(tmp_path: Path) -> None:
+    (tmp_path / "test_sample.py").write_text(CASES)
     environment = {"PATH": os.environ["PATH"], "PYTHONPATH": str(ROOT / "tests"), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
-    command = [sys.executable, "-m", "pytest", "-p", "support.tiers", "-rA", *arguments.split()]
-    output = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True).stdout
-    assert re.findall(r"PASSED .*\[(\w)\]", output) == cases.split()
+
+    def collect(*arguments: str) -> str:
+        command = [sys.executable, "-m", "pytest", "-p", "support.tiers", "-q", "--collect-only", *arguments]
+        output = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True).stdout
+        return "".join(re.findall(r"::.*\[(\w)\]", output))
+
+    assert collect() == "abcfgh123456789kn"
+    assert collect("--tier=soak") == "deijlm"
+    assert collect("test_sample.py") == "abcdefghi123456789klmn"
 
 
 def test_a_server_is_recognised_in_a_shell_line_and_behind_a_wrapper() -> None:

@@ -117,7 +117,6 @@ async def test_a_distribution_group_gives_a_right_only_on_request(domain_control
     ("name", "state"),
     [("off", "is disabled"), ("gone", "has expired"), ("new", "must get a new password"), ("lock", "is locked")],
 )
-@pytest.mark.soak(ci_step=4)
 async def test_the_log_has_the_state_of_an_account_and_the_sender_does_not(
     domain_controller, tmp_path, name, state, caplog, monkeypatch
 ):

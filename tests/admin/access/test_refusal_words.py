@@ -75,7 +75,6 @@ async def test_the_error_of_a_database(tmp_path: Path, caplog: pytest.LogCapture
 
 
 @pytest.mark.parametrize("kind", [Rejected, Unavailable, Unauthorized, MaybeSent])
-@pytest.mark.soak(ci_step=4)
 async def test_words_that_an_adapter_has_quoted(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, kind: Callable[[str], DeliveryError]
 ) -> None:

@@ -157,7 +157,6 @@ async def test_no_endpoint_shows_or_changes_another_route(bus: PageBus) -> None:
      ("/replays", {"name": "again", "kind": "delivered"}, "selected"),
      ("/held/dead/release", {"delivered": True, "target": "shop-erp"}, "released")],
 )  # fmt: skip
-@pytest.mark.soak(ci_step=3)
 async def test_a_bulk_action_takes_only_the_items_of_own_routes(
     bus: PageBus, path: str, fields: dict[str, Any], result: str
 ) -> None:
@@ -202,7 +201,6 @@ async def test_payloads_are_shown_and_recorded_for_their_route_only(bus: PageBus
 
 @pytest.mark.slow
 @pytest.mark.parametrize("user", ["all", "see", "helper"])
-@pytest.mark.soak(ci_step=3)
 async def test_each_link_and_button_of_the_page_works_and_shows_no_other_route(bus: PageBus, user: str) -> None:
     """The helper is also a viewer, and so sees the other route without its payloads."""
     hidden = [OTHER, *([] if user == "helper" else ["payroll", *await ids_of(bus, "payroll")])]

@@ -136,7 +136,6 @@ async def test_returned_rows_overwrite_newer_values_only_if_the_operator_insists
 
 
 @pytest.mark.parametrize(("split", "fault"), [("", "ask"), (SIZE, "-1")])
-@pytest.mark.soak(ci_step=2)
 async def test_returned_rows_overwrite_no_newer_value_that_was_pruned(tmp_path, split, fault):
     async with open_shop(tmp_path, split=split) as shop:
         bad = await shop.send(f"A,1 B,{fault} C,{fault}")
@@ -148,7 +147,6 @@ async def test_returned_rows_overwrite_no_newer_value_that_was_pruned(tmp_path, 
 
 
 @pytest.mark.parametrize(("stem", "last"), [("prices", "A,2"), ("prices", "D,none"), ("other", "A,2")])
-@pytest.mark.soak(ci_step=3)
 async def test_rows_of_a_pruned_file_are_older_than_all_stored_values(tmp_path, stem, last):
     async with open_shop(tmp_path) as shop:
         bad = await shop.send("A,1 B,ask C,ask")
@@ -293,7 +291,6 @@ async def test_a_bad_row_that_comes_again_is_guarded_in_the_next_route_too(tmp_p
 
 @pytest.mark.parametrize("fault", ["ask", "-1"])
 @pytest.mark.parametrize("split", ["", SIZE, ', once = "{body.id}"'])
-@pytest.mark.soak(ci_step=5)
 async def test_a_row_of_a_corrected_file_does_not_overwrite_the_duplicates_after_it(tmp_path, split, fault):
     """The second target does not overwrite, so the file is not simply the newest list. It gets only the first row."""
     cases = """cases = [{{ name = "a", when = 'body.sku == "A"', to = "log" }}, {{ name = "b", otherwise = true, to = "db" }}]"""
@@ -407,7 +404,6 @@ async def test_a_correction_is_no_newer_value_in_a_route_with_another_effect(tmp
 
 
 @pytest.mark.parametrize("fault", ["ask", "-1"])
-@pytest.mark.soak(ci_step=2)
 async def test_a_correction_does_not_hide_a_newer_value_that_was_pruned(tmp_path, fault):
     async with open_shop(tmp_path, config=TO_EITHER) as shop:
         bad = await shop.send(f"A,1 B,{fault} C,{fault}")
@@ -435,7 +431,6 @@ GATHERING = CONFIG.replace("{{ write", '{{ gather = "split", whole = false }}, {
     [(UPSERT, GATHERING, False), (UPSERT + 'order_by = "all"', CONFIG, False), (UPSERT, CONFIG, True)],
     ids=["gather", "order_by", "pruned"],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_a_corrected_row_does_not_overwrite_the_value_of_a_later_file(tmp_path, job, config, is_pruned):
     async with open_shop(tmp_path, job, ONCE, config=config) as shop:
         await shop.put("monday.csv", b"id,sku,n\n1,A,ask\n2,B,1\n")
@@ -471,7 +466,6 @@ async def test_corrected_rows_that_have_moved_in_their_file_overwrite_no_newer_v
     ],
     ids=["unpaired", "gather", "list", "collection"],
 )
-@pytest.mark.soak(ci_step=4)
 async def test_an_unguarded_correction_behind_another_file_is_held(tmp_path, job, split, config, reason):
     async with open_shop(tmp_path, job, split, config=config) as shop:
         await shop.send("B,ask C,1")

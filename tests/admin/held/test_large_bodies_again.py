@@ -86,7 +86,6 @@ async def test_an_edited_body_is_sent_whole(tmp_path: Path, kind: str, is_replay
     [(UNREAD, "now", False), (READ, "now", False), (UNREAD, "sent", False), (READ, "now", True)],
     ids=range(4),
 )
-@pytest.mark.soak(ci_step=4)
 async def test_a_replay_does_not_send_a_damaged_body(
     tmp_path: Path, config: str, through: str, is_encrypted: bool
 ) -> None:

@@ -102,7 +102,6 @@ async def open_shop(folder, text=CONFIG):
         "move update prune",
     ],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_a_release_sends_only_the_value_that_is_still_the_newest(tmp_path, events):
     async with open_shop(tmp_path) as shop:
         for event in events.split():

@@ -185,7 +185,6 @@ async def test_each_target_must_have_got_the_newer_value(tmp_path):
     ],
     ids=["a target that appends", "PATCH", "a collection", "a sum", "an unknown key"],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_a_row_stays_a_problem_if_a_later_one_may_not_replace_it(tmp_path, changes):
     async with open_shop(tmp_path, *changes) as shop:
         await shop.load("B,x")
@@ -270,7 +269,6 @@ OPTIONAL = ("[map.row]", "[map.row]\nnote = 'body.?note'")
     [([JSON], b"n"), ([(STEPS, MAPPED), OPTIONAL], b"n"), ([(STEPS, RENAMED)], b"price")],
     ids=["as it came", "map", "set"],
 )
-@pytest.mark.soak(ci_step=5)
 async def test_an_upsert_of_other_columns_outdates_nothing(tmp_path, changes, field, wrong):
     async with open_shop(tmp_path, STOCK, *changes) as shop:
         assert await shop.load(b'{"sku": "B", "%s": %s}' % (field, wrong))
@@ -317,7 +315,6 @@ async def test_a_file_that_is_upserted_without_a_split_becomes_outdated(tmp_path
 
 
 @pytest.mark.parametrize("wrong", ["-1", "7"])
-@pytest.mark.soak(ci_step=2)
 async def test_a_release_must_insist_also_after_the_newer_delivery_was_pruned(tmp_path, wrong):
     brief = ("[route.r]", '[route.r]\nretain = { body = "1m", journey = "1m" }')
     async with open_shop(tmp_path, brief, ("'int(body.n)'", "'int(body.n) + 0 % (int(body.n) - 7)'")) as shop:

@@ -381,7 +381,6 @@ DOUBTS = {
 
 
 @pytest.mark.parametrize("doubt", DOUBTS)
-@pytest.mark.soak(ci_step=3)
 async def test_a_release_that_may_overwrite_a_newer_value_is_held(doubt):
     async with open_job(DOUBTS[doubt]) as job:
         await job.send_both_days()

@@ -183,7 +183,6 @@ LATER_VALUES = {
 
 
 @pytest.mark.parametrize("case", LATER_VALUES)
-@pytest.mark.soak(ci_step=5)
 async def test_a_write_that_equals_the_newest_value_is_released_and_is_no_problem_before(tmp_path, case):
     target, later, is_equal = LATER_VALUES[case]
     async with open_shop(tmp_path, target, OLD_KEY) as shop:

@@ -201,7 +201,6 @@ BODIES = {"bodies": "1", "route": "orders", "since": "2020-01-01"}
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("rows", "keys"), [(0, ""), (100, ""), (0, OLD_KEY)])
-@pytest.mark.soak(ci_step=3)
 async def test_a_key_or_an_id_is_found_as_people_type_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, rows: int, keys: str
 ) -> None:

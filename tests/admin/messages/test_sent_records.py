@@ -161,7 +161,6 @@ async def test_zero_keeps_no_record_until_a_reload_switches_it_on(tmp_path: Path
 
 @pytest.mark.slow
 @pytest.mark.parametrize("size", [10, 100_000])
-@pytest.mark.soak(ci_step=2)
 async def test_an_equal_body_for_two_targets_is_stored_once(tmp_path: Path, size: int) -> None:
     targets = "".join(f'[target.{name}]\nmemory = "{name}"\ndo = [{MAPPED}]\n' for name in "ab")
     async with open_bus(tmp_path, steps="", route=f'to = ["a", "b", "erp"]\n{targets}') as bus:

@@ -155,7 +155,6 @@ async def test_stored_problems_leave_the_bus_ready_and_become_information_after_
 
 
 @pytest.mark.parametrize("words", [(), ("--workers", "2")])
-@pytest.mark.soak(ci_step=2)
 def test_a_rejected_file_is_a_problem_until_it_is_corrected_or_taken_away(
     tmp_path: Path, words: tuple[str, ...]
 ) -> None:

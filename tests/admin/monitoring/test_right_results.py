@@ -58,7 +58,6 @@ async def outcome(bus: Harness) -> tuple[bytes, int, int]:
 
 
 @pytest.mark.parametrize("job", JOBS)
-@pytest.mark.soak(ci_step=3)
 async def test_a_right_result_is_sent_without_a_word(job: str) -> None:
     steps, body, sent = JOBS[job]
     async with open_harness(route_config(steps), sources=True) as bus:

@@ -43,7 +43,6 @@ async def refuse(plant: Plant, body: object, *answers: str) -> str:
     ("way", "is_discarded"),
     [("dead replay", False), ("process again", False), ("process again", True), ("changed", True), ("replay", True)],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_a_refused_repair_is_repaired(tmp_path: Path, way: str, is_discarded: bool) -> None:
     async with open_plant(tmp_path) as plant:
         await refuse(plant, {"id": 1}, "ok", "422")
@@ -58,7 +57,6 @@ async def test_a_refused_repair_is_repaired(tmp_path: Path, way: str, is_discard
 
 
 @pytest.mark.parametrize("way", ["update", *REPAIRS])
-@pytest.mark.soak(ci_step=3)
 async def test_a_run_splits_a_file_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, way: str) -> None:
     planned = []
     plan = Replanner.plan

@@ -163,7 +163,6 @@ def list_faults(case: Case, before: list[str], added: list[str], held: int) -> l
 
 @pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2, 10))])
 @pytest.mark.parametrize(("state", "way"), [("dead", "try again"), ("waiting", "update"), ("waiting", "process again")])
-@pytest.mark.soak(ci_step=3)
 async def test_a_repair_sends_no_doubled_or_outdated_row_and_holds_a_missing_one(
     tmp_path: Path, state: str, way: str, seed: int
 ) -> None:

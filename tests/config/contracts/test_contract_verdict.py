@@ -52,7 +52,6 @@ TREES = st.recursive(
 )
 
 
-@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize("table", TABLES)
 @pytest.mark.slow
 def test_the_quick_verdict_is_that_of_the_findings(table: str, tmp_path: Path) -> None:

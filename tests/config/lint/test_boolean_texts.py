@@ -124,7 +124,6 @@ async def test_a_copied_boolean_of_a_response_is_named_with_its_conversion(tmp_p
 
 @pytest.mark.parametrize("keeps", [False, True])
 @pytest.mark.parametrize("begin", [ENRICH, CHECKED], ids=["response", "contract"])
-@pytest.mark.soak(ci_step=3)
 async def test_the_advice_converts_each_boolean_of_a_document(begin: str, keeps: bool, tmp_path: Path) -> None:
     before = await sent_by(config_of(f"{begin}, {JSON}"), DOCUMENTS)
     added: list[str] = []

@@ -204,6 +204,7 @@ def test_each_option_whose_description_names_a_path_or_a_field_is_listed_here() 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("option", TRIALS)
+@pytest.mark.soak(ci_step=4)
 async def test_a_wrong_spelling_is_named_and_the_advised_one_has_the_effect(option: str, tmp_path: Path) -> None:
     tried = [(trial, path) for trial in TRIALS[option] for path in (trial.right, *trial.wrong)]
     steps = [trial.steps.replace("PATH", json.dumps(path)) for trial, path in tried]

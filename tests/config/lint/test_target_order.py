@@ -39,7 +39,6 @@ def test_no_order_has_no_partitions() -> None:
     assert "partitions need order_by" in line
 
 
-@pytest.mark.soak(ci_step=3)
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ['mllp = "127.0.0.1:9"', 'file = "out"'])
 @pytest.mark.parametrize(("order", "is_kept"), [("all", True), ("none", False)])

@@ -143,7 +143,6 @@ def test_a_map_that_uses_itself_can_count_its_depth() -> None:
     assert mapping.apply({"body": {"more": [{"more": [{}]}]}}) == {"in": [{"at": 1, "in": [{"at": 2, "in": []}]}]}
 
 
-@pytest.mark.soak(ci_step=2)
 @pytest.mark.slow
 @pytest.mark.parametrize("text", ["9999-12-31", "0100", "030-1234", "10/2026", "1.10", "01", "12E3"])
 def test_a_code_is_not_calculated_silently(project: Make, text: str) -> None:

@@ -119,7 +119,6 @@ LENIENT_STEPS = ['{ xslt = "maps/o.xsl", bad = "note" }', '{ check = "a@1", bad 
 
 
 @pytest.mark.parametrize("step", LENIENT_STEPS)
-@pytest.mark.soak(ci_step=2)
 async def test_the_end_of_the_process_is_not_taken_for_bad_data(monkeypatch: pytest.MonkeyPatch, step: str) -> None:
     async with open_harness(config(step), files={"maps/o.xsl": SUM, "contracts/a@1.sch": RULES}) as bus:
         end_during_runs(monkeypatch, 3)

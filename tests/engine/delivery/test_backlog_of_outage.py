@@ -105,7 +105,6 @@ async def test_a_failure_that_a_message_can_cause_lets_each_delivery_have_its_at
     ],
     ids=["max_age", "attempts", "expires"],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_a_deferred_delivery_ends_on_time(text: str, state: str) -> None:
     async with open_harness(text) as bus:
         bus.targets["erp"].answer("down for 1h")
@@ -163,7 +162,6 @@ async def test_a_deferred_delivery_says_why_it_waits_and_arrives_after_a_restart
     ],
     ids=["body", "path", "host"],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_the_outage_of_one_tenant_does_not_delay_another(target: str, answer: str, tmp_path: Path) -> None:
     registry = load_plugins()
     config = load(write_config(tmp_path, config_text().replace('memory = "erp"', target), {}), registry)

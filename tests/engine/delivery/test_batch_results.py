@@ -141,7 +141,6 @@ KEYS = "results = 'reply', item_key = 'item', result_key = 'result.n'"
         ),
     ],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_each_message_of_a_batched_enrich_gets_its_own_result_or_none(batch, reply, outcomes):
     async with open_harness(config_text(batch).replace('to = ["erp"]\n', ENRICH)) as bus:
         bus.targets["erp"].answer(reply if isinstance(reply, Reply) else Reply(body=json.dumps(reply).encode()))
@@ -168,7 +167,6 @@ async def test_each_message_of_a_batched_enrich_gets_its_own_result_or_none(batc
         ("results = 'reply', each = '!has(result.error)'", [{"id": 1}] * 3, "delivered"),
     ],
 )
-@pytest.mark.soak(ci_step=2)
 async def test_each_decides_about_a_refusal_only_by_its_status_or_by_a_result_for_each_delivery(batch, response, state):
     async with open_harness(config_text(batch)) as bus:
         assert [state for state, _ in await send_three(bus, response, 400)] == [state] * 3

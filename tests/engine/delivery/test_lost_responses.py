@@ -136,7 +136,6 @@ async def test_a_group_that_parks_goes_on_with_its_other_member(tmp_path):
     ],
     ids=["page", "json", "long page", "edited", "no ok", "ok without evidence", "other page"],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_a_release_sends_nothing_if_ok_accepts_the_stored_response(tmp_path, response, ok, is_edited, is_sent):
     text = POST + PARK
     async with peer(answer(204), response, answer(200, "Thank you")) as there:

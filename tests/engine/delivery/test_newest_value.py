@@ -142,7 +142,6 @@ ENCRYPTED = config(UPSERT).replace("[secrets]", '[bus]\nencrypt = "secret:key"\n
         ((OLD, OTHER, [NEW], {"id": 1, "price": 40}, {"id": 1, "price": 50}), [30, 10, 20, 40, 50]),
     ],
 )
-@pytest.mark.soak(ci_step=5)
 async def test_a_list_and_a_single_row_never_overtake_each_other(text: str, bodies: Any, prices: list[int]) -> None:
     async with open_harness(text, files=KEY_FILE) as bus:
         assert await prices_after_a_retry(bus, *bodies) == prices
@@ -157,7 +156,6 @@ async def test_a_dead_list_holds_up_no_row() -> None:
 
 
 @pytest.mark.parametrize("seed", range(3))
-@pytest.mark.soak(ci_step=3)
 async def test_any_mix_of_lists_rows_and_failures_keeps_each_key_in_order_and_ends(seed: int) -> None:
     random = Random(seed)
     rows = [{"id": random.randrange(4), "price": price} for price in range(40)]
@@ -198,7 +196,6 @@ async def test_a_constant_name_is_one_key() -> None:
         'file = "out"\nname = "{body.id}"\nexists = "number"',
     ],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_other_targets_have_no_order(target: str) -> None:
     async with open_harness(config(target)) as bus:
         assert await prices_after_a_retry(bus, OLD, NEW) == [20, 10]

@@ -43,7 +43,6 @@ async def send(bus: Harness, count: int, body: str = "order") -> None:
     await bus.settled()
 
 
-@pytest.mark.soak(ci_step=6)
 @pytest.mark.parametrize("answer", ["down", "500", "503", "timeout"])
 @pytest.mark.slow
 async def test_a_target_that_is_down_is_only_probed_and_gets_everything_when_it_is_back(answer: str) -> None:

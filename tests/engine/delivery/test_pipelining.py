@@ -151,7 +151,6 @@ async def die(folder: Path, way: str, window: str, more: str = "") -> Path:
 WINDOWS = ["before the confirms", "before the commit of the outcomes"]
 
 
-@pytest.mark.soak(ci_step=3)
 @pytest.mark.parametrize("window", WINDOWS)
 @pytest.mark.parametrize("way", WAYS)
 @pytest.mark.slow

@@ -88,7 +88,6 @@ async def flooded(text: str, flood: int, others: int) -> AsyncIterator[Harness]:
 
 
 @pytest.mark.parametrize("name", SHARED)
-@pytest.mark.soak(ci_step=4)
 async def test_another_partner_passes_a_flood_and_each_keeps_its_order(name: str) -> None:
     async with flooded(SHARED[name], FLOOD, others=2) as bus:
         assert len(of("bolt", await deliver_slowly(bus, 12))) == 2

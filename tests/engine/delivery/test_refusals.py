@@ -116,7 +116,6 @@ WAYS = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("way", WAYS)
-@pytest.mark.soak(ci_step=3)
 async def test_a_refusal_is_one_item_with_the_words_and_its_release_ends_it(
     way: str, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -150,7 +149,6 @@ async def test_a_failed_called_route_holds_its_caller_despite_miss() -> None:
         assert (state, "has refused a lookup" in reason) == ("quarantined", True)
 
 
-@pytest.mark.soak(ci_step=3)
 @pytest.mark.slow
 @pytest.mark.parametrize("step", ["", enrich("route:outer")])
 @pytest.mark.parametrize(("target", "counts"), [(NAMED, [2, 1]), ("", [3])])
@@ -177,7 +175,6 @@ async def test_a_reason_that_fails_does_not_hide_the_refusal() -> None:
         assert (await held(bus))[0]["reason"] == 'answered 400; it said "a\\u202eb"'
 
 
-@pytest.mark.soak(ci_step=3)
 @pytest.mark.slow
 @pytest.mark.parametrize("target", ["", "reason = '[reply.error, reply.password]'"])
 @pytest.mark.parametrize(("bus_keys", "field"), [('hide = ["email"]', "email"), ("", "iban")])

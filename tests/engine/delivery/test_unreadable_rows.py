@@ -134,7 +134,6 @@ async def test_a_codec_whose_media_type_is_no_text_is_refused_at_the_start() -> 
         (ENRICH, "answer.data", {"status": 200, "body": b"{}", "media_type": b"application/json", "headers": {"n": 2}}),
     ],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_a_row_in_which_an_earlier_release_has_stored_a_number_is_delivered(
     step: str, cell: str, value: Any
 ) -> None:

@@ -147,7 +147,6 @@ async def problems_after(seconds: float, bus: Bus) -> list[str]:
     "poll", [Shop.wait, Shop.block, Shop.wait_in_thread, Shop.wait_longer_than_declared, Shop.pass_a_file_that_hangs]
 )
 @on_fast_loop
-@pytest.mark.soak(ci_step=3)
 async def test_a_poll_that_hangs_is_a_problem_until_it_goes_on(
     poll: Any, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

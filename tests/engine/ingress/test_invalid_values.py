@@ -156,7 +156,6 @@ async def statuses(folder, server, statement, values):
     ],
     ids=["integer", "uuid", "date", "text", "limit", "stored value", "wrong statement"],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_postgresql_refuses_a_callers_value_or_its_own(tmp_path, postgresql, monkeypatch, statement, expected):
     monkeypatch.setenv("DB_PASSWORD", PASSWORD)
     assert await statuses(tmp_path, postgresql, statement, expected) == list(expected.values())

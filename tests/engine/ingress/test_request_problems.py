@@ -102,7 +102,6 @@ def held_until(event, output):
     return respond
 
 
-@pytest.mark.soak(ci_step=3)
 @pytest.mark.parametrize(("output", "red"), [(answer(), []), (b"", ["old"])], ids=["answers", "fails"])
 async def test_after_a_caller_has_left_only_the_backend_decides(tmp_path, keep, caplog, output, red):
     is_free = asyncio.Event()
@@ -167,7 +166,6 @@ async def test_an_expression_that_has_failed_for_every_caller_is_red_until_it_wo
             assert shop.red() == []
 
 
-@pytest.mark.soak(ci_step=3)
 @pytest.mark.parametrize(("member", "is_red"), [("worker", False), ("node", True)])
 async def test_an_answer_to_one_worker_ends_the_outage_for_the_others(tmp_path, tmp_path_factory, keep, member, is_red):
     async def has_problems():

@@ -182,7 +182,6 @@ async def test_a_route_remembers_a_slow_body_until_its_bodies_are_quick_again_r1
         await until(is_on_loop)
 
 
-@pytest.mark.soak(ci_step=3)
 @pytest.mark.slow
 @pytest.mark.parametrize("route", ["plugin", "to-plugin"])
 @pytest.mark.parametrize("count", [1, 2])

@@ -97,6 +97,7 @@ def test_each_adapter_that_calls_a_server_is_listed() -> None:
 
 
 @pytest.mark.parametrize("name", [pytest.param(name, marks=MARKS.get(name, pytest.mark.slow)) for name in TARGETS])
+@pytest.mark.soak(ci_step=2)
 async def test_ten_targets_send_at_most_four_wrong_logins_beside_an_open_session(
     name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -135,7 +135,6 @@ async def until_one_waits(bus: Bus) -> None:
         'file = "nas/out"\nname = "all.txt"\nappend = true',
     ],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_deliveries_wait_for_their_share_over_a_restart(tmp_path: Path, share: Share, target: str) -> None:
     async with file_bus(tmp_path, config(target)) as bus:
         put(tmp_path / "drop", "a")
@@ -189,7 +188,6 @@ async def test_a_missing_share_is_not_a_missing_file(tmp_path: Path, share: Shar
     ("folder", "keys"),
     [("nas", ""), ("drop", ', done = "NAS/done"'), ("drop", ', bad = "NAS/{today}"'), ("drop", ", recursive = true")],
 )
-@pytest.mark.soak(ci_step=4)
 async def test_a_source_misses_its_share_after_a_restart(tmp_path: Path, share: Share, folder: str, keys: str) -> None:
     text = config(source=f'file = "{folder}"' + keys.replace("NAS", str(share.point)))
     (tmp_path / "drop").mkdir()

@@ -151,7 +151,6 @@ async def test_edited_files_take_effect_at_the_reload_and_not_when_a_process_sta
 
 
 @pytest.mark.parametrize("thread_bytes", [100_000, 0], ids=["on the loop", "in threads"])
-@pytest.mark.soak(ci_step=2)
 async def test_no_caller_passes_a_message_that_the_bus_plans_again(tmp_path, monkeypatch, thread_bytes) -> None:
     monkeypatch.setenv(FORCE_VARIABLE, "2")
     monkeypatch.setattr("esb.engine.routing.placement.THREAD_DECODE_BYTES", thread_bytes)

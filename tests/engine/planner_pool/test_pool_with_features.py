@@ -128,7 +128,6 @@ async def test_a_refreshed_lookup_applies_to_the_next_message(tmp_path):
         assert 0 < before < bus.planners.pool.adopted
 
 
-@pytest.mark.soak(ci_step=2)
 async def test_the_batches_of_a_queue_are_accepted_in_their_order(broker, tmp_path, monkeypatch):
     monkeypatch.setenv(FORCE_VARIABLE, "2")
     queue = uuid4().hex

@@ -124,7 +124,6 @@ async def test_the_processes_share_the_work_and_follow_a_new_size(pool, machine)
         (partial(sum, range(10**11)), "a process did not respond"),
     ],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_a_process_that_dies_or_hangs_returns_its_work_and_is_replaced(pool, monkeypatch, caplog, fault, reason):
     pid = await start(pool)
     with monkeypatch.context() as patch:
@@ -138,7 +137,6 @@ async def test_a_process_that_dies_or_hangs_returns_its_work_and_is_replaced(poo
 
 
 @pytest.mark.parametrize(("python", "reason"), [("/missing", "cannot start"), ("/bin/false", "exit code 1")])
-@pytest.mark.soak(ci_step=2)
 async def test_a_failed_start_is_reported_and_tried_again(pool, monkeypatch, python, reason):
     with monkeypatch.context() as patch:
         patch.setattr(sys, "executable", python)
@@ -204,7 +202,6 @@ async def test_a_hard_link_from_another_environment_is_no_upgrade_but_one_into_o
 
 
 @pytest.mark.parametrize("version", [(0, process.CODE_VERSION[1]), (process.CODE_VERSION[0], 0)])
-@pytest.mark.soak(ci_step=2)
 async def test_no_process_works_with_newer_files_of_esb_or_in_another_installation(pool, monkeypatch, version):
     monkeypatch.setattr(process, "CODE_VERSION", version)
     await pool.wait_until_ready("a")

@@ -160,7 +160,6 @@ async def test_a_declared_rename_is_one_change_and_leaves_nothing(filled: Harnes
         ("[target.shop]", '[target.shop]\norder_by = "{[message.route, body.sku]}"', ["target shop"]),
     ],
 )
-@pytest.mark.soak(ci_step=4)
 async def test_a_key_that_is_computed_from_a_renamed_route_is_named(
     tmp_path: Path, old: str, new: str, named: list[str]
 ) -> None:

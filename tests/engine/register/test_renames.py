@@ -143,7 +143,6 @@ to = ["erp"]
 
 
 @pytest.mark.parametrize("routes", [("a", "b<a", "c<b"), ("a", "b<a", "a"), ("a", "a", "a")])
-@pytest.mark.soak(ci_step=3)
 async def test_keys_and_an_open_group_outlast_two_renames(tmp_path: Path, routes: tuple[str, ...]) -> None:
     for line, route in enumerate(routes):
         async with start_gathering(tmp_path, route) as bus:

@@ -61,7 +61,6 @@ async def is_paused(harness: Harness) -> bool:
         (TIMER, TIMER, "", False),
     ],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_only_a_second_reading_is_paused(
     tmp_path: Path, before: str, after: str, more: str, expected: bool
 ) -> None:

@@ -156,6 +156,7 @@ def test_every_step_that_stops_a_message_is_a_detour():
 
 @pytest.mark.slow
 @pytest.mark.parametrize("detour", CASES)
+@pytest.mark.soak(ci_step=2)
 async def test_each_rule_gives_the_result_of_the_plain_route(detour, caplog):
     caplog.set_level(logging.INFO, "esb.steps")
     rules = {name: rule for name, rule in RULES.items() if detour.keeps_times or name not in ("delay", "expire")}

@@ -165,7 +165,6 @@ async def test_a_table_is_planned_once_more_for_all_its_subtotals(way, tmp_path,
         assert len(trials) == 1
 
 
-@pytest.mark.soak(ci_step=3)
 @pytest.mark.parametrize("dropped", ["Total", "Z"])
 @pytest.mark.parametrize("way", ["each", "map and split"])
 async def test_totals_that_a_route_needs_as_totals_are_no_record(way, dropped, tmp_path):
@@ -190,7 +189,6 @@ async def test_a_copy_of_a_table_is_sent_with_its_totals(steps, tmp_path):
         assert (await site.count_sent(), site.problems()) == (1, [])
 
 
-@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize(("cure", "added"), [(", foot = 0", ["Total"]), (", foot = 1", []), ("", ["Total"])])
 @pytest.mark.parametrize("job", ['upsert = "sku"', 'replace = "all"'])
 async def test_a_release_follows_the_cure(job, cure, added, tmp_path):

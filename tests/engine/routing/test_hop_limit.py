@@ -34,7 +34,6 @@ until = 2999-12-31
 
 
 @pytest.mark.parametrize("sent", ["0", "7", "nonsense"])
-@pytest.mark.soak(ci_step=3)
 async def test_a_route_whose_target_posts_to_itself_ends_dead_after_sixteen_hops(tmp_path: Path, sent: str) -> None:
     port = free_port()
     running_bus = BusProcess(tmp_path)

@@ -253,7 +253,6 @@ ANY_OF = User(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("spellings", [HUNDREDS, NO_VALUES])
-@pytest.mark.soak(ci_step=2)
 async def test_all_spellings_of_a_key_choose_the_same_member(spellings: list[str | None]) -> None:
     async with open_harness(ANY_OF.config(), files=FILES) as bus:
         await send_all(bus, spellings)
@@ -271,7 +270,6 @@ def test_a_delivery_that_an_earlier_release_has_planned_still_chooses_its_member
 OLD_SPELLINGS = ["100.0", '" 200"', "3E+2", "true", "[4, 5.0]"]
 
 
-@pytest.mark.soak(ci_step=3)
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["once", "once of a part"])
 async def test_a_key_in_its_former_spelling_stops_its_repeat(name: str) -> None:
@@ -358,7 +356,6 @@ HANDOVER = User(
 @pytest.mark.slow
 @pytest.mark.parametrize("stored", [[], ['"1.10"', '"100"']])
 @pytest.mark.parametrize("user", [HANDOVER, *(user for name, user in USERS.items() if name.startswith("once"))])
-@pytest.mark.soak(ci_step=3)
 async def test_declared_codes_are_different_keys_and_a_key_from_before_stops_its_repeat(
     user: User, stored: list[str]
 ) -> None:
@@ -412,7 +409,6 @@ async def test_a_part_with_a_declared_key_stops_its_repeat_without_the_type() ->
 TEXT_V = '{ read = "json", types = { v = "text", "rows.v" = "text" } }'
 
 
-@pytest.mark.soak(ci_step=3)
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["once", "once of a part"])
 @pytest.mark.parametrize("spelling", ['"{}"', "{}"])

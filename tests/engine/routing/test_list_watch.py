@@ -47,7 +47,6 @@ async def run(folder: Path, text: str, *bodies: str) -> tuple[int, int]:
 
 
 @pytest.mark.parametrize("job", JOBS)
-@pytest.mark.soak(ci_step=3)
 async def test_new_names_in_place_of_the_list_are_found_after_a_restart(tmp_path, job):
     steps, good, empty, bad = JOBS[job]
     text = CONFIG.replace("STEPS", steps)

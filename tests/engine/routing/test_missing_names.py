@@ -220,7 +220,6 @@ async def test_the_outcome_of_a_route_wins_and_its_own_targets_get_the_message()
             await route.send({})
 
 
-@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize("name", LISTS)
 @pytest.mark.parametrize(("format", "read"), [("json", ""), ("xml", ", arrays = ['o.line[*]']")])
 async def test_a_list_under_another_name_is_held_at_once(name: str, format: str, read: str) -> None:
@@ -231,7 +230,6 @@ async def test_a_list_under_another_name_is_held_at_once(name: str, format: str,
 
 
 @pytest.mark.parametrize("name", LISTS)
-@pytest.mark.soak(ci_step=2)
 async def test_an_optional_list_is_not_held_after_a_long_run_but_a_renamed_one(name: str) -> None:
     async with running(LISTS[name]) as route:
         await route.send(USUAL, LONG_RUN)

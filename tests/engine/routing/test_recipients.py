@@ -37,7 +37,6 @@ async def test_a_message_goes_to_the_targets_that_it_names_each_once() -> None:
     ("output", "code"), [('["a", "x"]', "M360"), ("[]", "M361"), ('" , "', "M361"), ("7", "M361"), ("[1]", "M361")]
 )
 @pytest.mark.slow
-@pytest.mark.soak(ci_step=3)
 async def test_a_name_that_is_not_allowed_sends_nothing_and_the_message_goes_where_bad_says(
     output: str, code: str
 ) -> None:

@@ -93,7 +93,6 @@ async def test_a_new_schema_is_fetched_once_while_other_records_go_on(registry: 
         ((200, b"<html>"), "not that of a schema registry"),
     ],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_a_record_waits_at_its_source_while_the_registry_fails(
     registry: ScriptedRegistry, failure: tuple[int, Any], said: str
 ) -> None:
@@ -143,7 +142,6 @@ async def test_a_bad_record_is_quarantined_and_the_next_goes_on(
 
 
 @pytest.mark.parametrize("place", ["route", "target", "tap", "next route"])
-@pytest.mark.soak(ci_step=3)
 async def test_a_write_waits_while_the_registry_is_read_only(registry: ScriptedRegistry, place: str) -> None:
     read, write = '{ read = "json" }', writing(registry, register=True)
     text = {
@@ -187,7 +185,6 @@ async def test_a_schema_is_not_registered_unasked_and_is_found_in_a_read_only_re
         ('{ ask = ["other"], into = "local.seen" }', '{"city": "Ulm"}'),
     ],
 )
-@pytest.mark.soak(ci_step=2)
 async def test_a_stored_message_waits_in_the_store(registry: ScriptedRegistry, staged: str, body: str) -> None:
     registry.add("a", ADDRESS)
     registry.failure = DOWN

@@ -63,7 +63,6 @@ def warns(text, folder):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("source", "target"), [*((kind, kind) for kind in SOURCES), ("amqp", "kafka")])
-@pytest.mark.soak(ci_step=4)
 async def test_a_relay_holds_a_request_until_it_passes_its_reply_address_on(source, target, tmp_path):
     address, _ = request = {"response_topic": "a", "correlation_data": "01"} if source == "mqtt" else REQUEST
     assert warns(relay(source, target), tmp_path) == (source == target != "mqtt")
@@ -123,7 +122,6 @@ async def test_only_a_request_that_nobody_can_answer_is_held(name, tmp_path):
 @pytest.mark.parametrize(
     ("kind", "keys"), [("amqp", ""), ("mqtt", 'expires = "1h"'), ("stomp", 'batch = { count = 2, wait = "1s" }')]
 )
-@pytest.mark.soak(ci_step=3)
 async def test_a_late_delivery_is_held_with_the_step_that_prevents_it(kind, keys):
     step = f'{{ expire = "{{source.{EXPIRATIONS[kind]}}}" }}'
     async with open_harness(relay(kind, "http", keys=keys, route=delayed())) as bus:

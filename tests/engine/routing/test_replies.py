@@ -111,7 +111,6 @@ async def test_the_answer_comes_back_through_parts_that_come_together() -> None:
         assert (await asked(bus, n=1, items=[1, 2]))[1:] == (200, {"order": 7})
 
 
-@pytest.mark.soak(ci_step=3)
 @pytest.mark.parametrize("steps", ["", ASKS])
 @pytest.mark.parametrize("wanted", ["erp", "route:erp"])
 @pytest.mark.slow
@@ -194,7 +193,6 @@ async def test_after_a_restart_a_repeat_of_the_request_gets_the_answer_that_came
         assert bus.targets["erp"].taken == []
 
 
-@pytest.mark.soak(ci_step=3)
 @pytest.mark.parametrize(("late", "taken"), [("expire", 0), ("deliver", 1)])
 @pytest.mark.parametrize("steps", ["", ASKS])
 @pytest.mark.slow
@@ -298,7 +296,6 @@ ITEMS = [{"v": "a"}, {"v": "b"}]
     ],
 )
 @pytest.mark.slow
-@pytest.mark.soak(ci_step=5)
 async def test_a_sender_and_a_repeat_learn_at_once_that_all_parts_of_the_message_were_set_aside_r6(
     wanted: str, steps: str
 ) -> None:

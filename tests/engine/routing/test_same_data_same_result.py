@@ -146,7 +146,6 @@ def check_agreement(bus, text, *, with_blanks=True):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("operator", sorted(COMPARISONS))
-@pytest.mark.soak(ci_step=3)
 def test_a_comparison_does_not_depend_on_the_spelling(bus, operator):
     groups = [[*NUMBERS, '"100"'], TEXTS[:2] + TEXTS[3:4], [*TIMES, '"2026-10-21"']]
     groups += (
@@ -162,7 +161,6 @@ def test_a_comparison_does_not_depend_on_the_spelling(bus, operator):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("operator", CEL_FUNCTIONS)
-@pytest.mark.soak(ci_step=3)
 def test_a_calculation_does_not_depend_on_the_spelling(bus, operator):
     for left, right in product(NUMBERS, repeat=2):
         if ROW in left + right and not (operator == "+" and left.startswith(ROW) and right.startswith(ROW)):

@@ -111,6 +111,7 @@ async def compare_ways(name: str, seed: int, ways: Sequence[Way], *, documents: 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", KINDS)
+@pytest.mark.soak(ci_step=3)
 async def test_all_ways_give_the_same_results(name: str) -> None:
     """The ways that do not depend on the format are tried with JSON."""
     ways = [way for way in ways_of(KINDS[name].format) if name == "json" or way.formats or (way.on and way.streams)]
@@ -216,7 +217,6 @@ async def compare_sized_ways(name: str, seed: int, documents: int) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["json", "csv", "csv foot", "fixed"])
-@pytest.mark.soak(ci_step=4)
 async def test_rows_that_share_a_plan_get_the_plans_that_they_get_alone(name: str) -> None:
     await compare_sized_ways(name, 0, documents=2)
 

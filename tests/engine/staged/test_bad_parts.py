@@ -39,7 +39,6 @@ def control_of(bus: Harness) -> ControlBus:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("limit", "sent"), [('"30%"', 7), ('"29%"', 0), ("3", 7), ("2", 0), ('"any"', 0), ('"0%"', 0)])
-@pytest.mark.soak(ci_step=5)
 async def test_the_limit_counts_rows_that_fail_at_any_step(limit: str, sent: int) -> None:
     async with open_harness(CONFIG.replace("LIMIT", limit), files=FILES) as bus:
         await bus.send("r", ROWS)

@@ -156,7 +156,6 @@ def test_each_call_of_a_saga_needs_a_name_of_its_own(name: str) -> None:
     [(answer(1), "done", {"id": 1}), (Reply(status=204, body=b""), "done", None), ("404", "quarantined", None)],
     ids=["content", "no content", "not found"],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_ask_with_one_name_gives_the_response_itself(response: Reply | str, state: str, result: object) -> None:
     async with open_harness(config('{ ask = "erp", into = "body.a" }, { write = "json" }')) as bus:
         uid = await send(bus, response)

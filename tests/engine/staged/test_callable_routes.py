@@ -209,7 +209,6 @@ async def test_a_called_route_is_part_of_the_test_of_its_callers(tmp_path: Path)
 
 @pytest.mark.parametrize("hop", ["", "route:last"])
 @pytest.mark.slow
-@pytest.mark.soak(ci_step=2)
 async def test_a_called_route_may_answer_with_what_a_target_says_to_it(hop: str) -> None:
     called = f"""to = ["{hop or "crm"}"]
 [route.last]

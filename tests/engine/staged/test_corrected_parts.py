@@ -40,7 +40,6 @@ KEYS = """keys = { first = "{default(body.Rows.none, '')}" }\n"""
     ],
     ids=["csv", "xml", "xml held whole"],
 )  # fmt: skip
-@pytest.mark.soak(ci_step=3)
 def test_a_corrected_part_keeps_the_contract_that_its_neighbours_keep(
     tmp_path: Path, format: str, path: str, keys: str, write: str, came: str, mended: str, out: str
 ) -> None:

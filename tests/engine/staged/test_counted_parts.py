@@ -187,7 +187,6 @@ async def restarted(bus, folder):
         yield new
 
 
-@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize("deliveries", [1, CHUNK, CHUNK + 3, len(IDS)])
 @pytest.mark.slow
 async def test_after_a_crash_the_chunk_under_way_is_sent_again_with_its_ids(deliveries, tmp_path):

@@ -30,7 +30,6 @@ async def crm(tmp_path: Path) -> AsyncIterator[Crm]:
         yield crm
 
 
-@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize(("step", "more", "status"), DROPS.values(), ids=DROPS)
 async def test_an_outage_holds_the_message_and_its_release_asks_again(
     crm: Crm, step: str, more: str, status: int
@@ -44,7 +43,6 @@ async def test_an_outage_holds_the_message_and_its_release_asks_again(
         assert len(bus.targets["erp"].bodies) == 2
 
 
-@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize(("step", "more", "status"), DROPS.values(), ids=DROPS)
 async def test_the_page_means_not_found_while_a_known_key_is_found(crm: Crm, step: str, more: str, status: int) -> None:
     crm.known["200"] = (200, DATA)

@@ -90,7 +90,6 @@ async def release_newest(bus: Harness, **more: str) -> None:
     await bus.advance(1)
 
 
-@pytest.mark.soak(ci_step=3)
 @each_way
 @pytest.mark.parametrize("is_called", [False, True], ids=["own writes", "called route"])
 async def test_a_row_that_is_corrected_three_times_creates_one_order(key: str, is_called: bool) -> None:
@@ -198,7 +197,6 @@ async def test_a_row_that_corrects_a_dead_letter_keeps_its_writes(key: str) -> N
 HANDED = '[route.first]\nfrom = { memory = "first" }\nto = ["route:r"]\n'
 
 
-@pytest.mark.soak(ci_step=3)
 @pytest.mark.parametrize("is_early", [False, True], ids=["after the refusal", "before the first write"])
 @pytest.mark.parametrize("route", ["r", "first"])
 async def test_the_release_of_a_message_with_the_key_of_a_held_one_keeps_its_writes(route: str, is_early: bool) -> None:

@@ -61,7 +61,6 @@ def fail_in_second_chunk(patch: pytest.MonkeyPatch, error: Exception) -> None:
     patch.setattr(PartReader, "_to_message", plan_or_fail)
 
 
-@pytest.mark.soak(ci_step=3)
 @pytest.mark.parametrize("mend", [drop, release])
 @pytest.mark.parametrize("error", [RuntimeError("a bug"), StepTimeout("too slow")], ids=["failure", "time limit"])
 async def test_each_row_of_an_interrupted_file_is_sent_once(error: Exception, mend: Any) -> None:

@@ -74,7 +74,6 @@ async def come(bus: Harness) -> None:
 
 @pytest.mark.parametrize("step", [pytest.param(5, id="each fifth"), pytest.param(1, id="all", marks=pytest.mark.soak)])
 @pytest.mark.parametrize("name", DO)
-@pytest.mark.soak(ci_step=7)
 async def test_after_a_kill_at_any_commit_every_system_gets_the_same_requests_once(
     name: str, step: int, tmp_path: Path
 ) -> None:

@@ -35,7 +35,6 @@ async def drop(bus, last):
 
 
 @pytest.mark.parametrize("is_encrypted", [False, True])
-@pytest.mark.soak(ci_step=2)
 async def test_a_file_in_many_pieces_is_recognised_and_then_forgotten(tmp_path, monkeypatch, is_encrypted):
     monkeypatch.setattr(faulty_files, "PIECE_BYTES", 100)
     async with open_harness(encrypting(CONFIG, tmp_path) if is_encrypted else CONFIG, folder=tmp_path) as bus:

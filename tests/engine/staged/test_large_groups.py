@@ -49,7 +49,6 @@ async def release(bus: Harness, reason: str) -> list[Any]:
     return [json.loads(body) for body in bus.targets["erp"].bodies]
 
 
-@pytest.mark.soak(ci_step=7)
 @pytest.mark.parametrize("until", [IDLE, 'until = { count = "5" }'])
 @pytest.mark.parametrize("into", ["list", "merge"])
 @pytest.mark.slow

@@ -49,7 +49,6 @@ async def deliver_behind_flood(text: str) -> list[bytes]:
 
 
 @pytest.mark.parametrize("text", [SHARED_SPLIT, OWN_SPLITS + ONE_ORDER], ids=["shared split", "own splits"])
-@pytest.mark.soak(ci_step=2)
 async def test_another_partner_passes_a_flood_that_waits_for_its_split(text: str) -> None:
     received = await deliver_behind_flood(text)
     assert sorted(received) == sorted(SENT)

@@ -93,7 +93,6 @@ async def test_the_correction_of_a_refused_row_repeats_no_other_row(tmp_path, si
         assert await shop.reasons("dead") == []
 
 
-@pytest.mark.soak(ci_step=3)
 @pytest.mark.slow
 @with_and_without_size
 @pytest.mark.parametrize("next_list", [(1, 2, 3, 4), (1, 2, 3, 44)], ids=["same rows", "similar rows"])

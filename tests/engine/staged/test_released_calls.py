@@ -48,7 +48,6 @@ async def test_a_release_does_not_repeat_a_called_message_that_waits_for_an_earl
 
 
 @pytest.mark.parametrize("step", IMPATIENT_CALLS)
-@pytest.mark.soak(ci_step=2)
 async def test_a_released_caller_waits_for_its_called_message_that_is_behind_another_one(step: str) -> None:
     text = config_text(IMPATIENT_CALLS[step], a=f"{FIND}, {CREATE}") + 'order_by = "{body.note}"'
     async with open_harness(text) as bus:
@@ -124,7 +123,6 @@ each_way = pytest.mark.parametrize("text", PASSING_ON.values(), ids=PASSING_ON)
 
 
 @each_way
-@pytest.mark.soak(ci_step=4)
 async def test_a_called_message_that_has_passed_its_work_on_does_not_run_again(text: str) -> None:
     async with open_harness(text) as bus:
         uid = await refused(bus, WITH_LINES)
@@ -138,7 +136,6 @@ async def test_a_called_message_that_has_passed_its_work_on_does_not_run_again(t
 
 
 @each_way
-@pytest.mark.soak(ci_step=4)
 async def test_a_correction_that_cannot_reach_passed_work_gets_a_warning(text: str) -> None:
     async with open_harness(text) as bus:
         uid = await refused(bus, WITH_LINES)
@@ -151,7 +148,6 @@ async def test_a_correction_that_cannot_reach_passed_work_gets_a_warning(text: s
 
 @each_way
 @pytest.mark.parametrize("insists", [False, True])
-@pytest.mark.soak(ci_step=3)
 async def test_a_release_holds_passed_work_until_it_is_corrected_too(text: str, insists: bool) -> None:
     async with open_harness(text) as bus:
         uid = await refused(bus, WITH_LINES)
@@ -185,7 +181,6 @@ async def test_a_release_holds_the_dead_letter_of_a_group_whose_second_caller_wa
 
 
 @each_way
-@pytest.mark.soak(ci_step=4)
 async def test_a_release_sends_work_that_was_passed_on_after_the_correction(text: str) -> None:
     async with open_harness(text.replace(call("a"), f"{CONFIRM}, {call('a')}")) as bus:
         uid = await refused(bus, WITH_LINES)
@@ -208,7 +203,6 @@ async def test_a_caller_and_a_part_with_the_same_correction_need_no_choice() -> 
 
 
 @each_way
-@pytest.mark.soak(ci_step=4)
 async def test_work_that_was_passed_on_and_discarded_can_start_anew(text: str) -> None:
     async with open_harness(text) as bus:
         uid = await refused(bus, WITH_LINES)
@@ -276,7 +270,6 @@ GROUPS = {
 
 
 @pytest.mark.parametrize(("text", "gets_reply"), GROUPS.values(), ids=GROUPS)
-@pytest.mark.soak(ci_step=3)
 async def test_the_check_warns_of_exactly_the_calls_that_a_group_leaves_without_a_reply(
     text: str, gets_reply: bool
 ) -> None:

@@ -149,7 +149,6 @@ async def test_a_released_duplicate_is_parked_where_the_route_says_so() -> None:
         assert await sent_and_held(bus) == (2, [])
 
 
-@pytest.mark.soak(ci_step=3)
 @pytest.mark.parametrize("cause", ["conflict", ""], ids=["today", "held by 0.6"])
 @pytest.mark.parametrize("way", ["plain", "key of the next route"])
 async def test_a_conflict_from_the_acceptance_is_sent_by_its_first_release(way: str, cause: str) -> None:
@@ -193,7 +192,6 @@ async def test_a_key_in_its_former_spelling_stops_a_release() -> None:
 
 
 @pytest.mark.parametrize("way", ["plain", "enrich", "split", "gather", "order_by"])
-@pytest.mark.soak(ci_step=3)
 async def test_the_key_of_the_next_route_counts_behind_a_stop(way: str) -> None:
     keys, step = WAYS[way].get("keys", "").replace(ONCE, ""), WAYS[way].get("step", "")
     async with open_harness(config(step, keys, "route:next", "once = '{message.route}'"), files=FILES) as bus:

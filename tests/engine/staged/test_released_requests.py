@@ -64,7 +64,6 @@ AND NOT EXISTS (SELECT 1 FROM delivery WHERE b.id IN (body, edited))"""
         pytest.param(config_text(call("a"), a=call("b"), b=f"{CREATE}, {CONFIRM}"), 1, id="two routes deep"),
     ],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_r20_a_release_sends_the_refused_request_under_a_new_id_and_no_other(text: str, writes: int) -> None:
     async with open_harness(text) as bus:
         uid = await refused(bus)
@@ -157,7 +156,6 @@ WRITES_BY_CHOICE = {"keep-answers": 1, "send-changed": 2}
 @pytest.mark.slow
 @pytest.mark.parametrize("choice", WRITES_BY_CHOICE)
 @pytest.mark.parametrize("way", WRITING)
-@pytest.mark.soak(ci_step=3)
 async def test_a_correction_that_changes_a_write_needs_a_choice(way: str, choice: str) -> None:
     writes = WRITES_BY_CHOICE[choice]
     async with open_harness(WRITING[way]) as bus:
@@ -313,7 +311,6 @@ SALE = '{ ask = "create", with = { for = "local.customer.id" }, into = "local.sa
 @pytest.mark.parametrize(
     "text", [config_text(CUSTOMER, SALE, CONFIRM), config_text(call("a"), a=f"{CUSTOMER}, {SALE}, {CONFIRM}")]
 )
-@pytest.mark.soak(ci_step=2)
 async def test_a_choice_covers_only_the_writes_that_it_names(text: str) -> None:
     async with open_harness(text) as bus:
         uid = await refused(bus)

@@ -113,7 +113,6 @@ async def test_a_system_that_is_down_is_asked_again_by_its_retry_policy() -> Non
     ],
 )
 @pytest.mark.slow
-@pytest.mark.soak(ci_step=2)
 async def test_a_failed_request_ends_and_leaves_nothing_waiting(
     answers: list[Any], more: str, state: str, bodies: list[Any]
 ) -> None:

@@ -175,7 +175,6 @@ async def test_the_next_daily_file_of_the_same_name_is_sent(before: str, today: 
         assert (len(sent(bus)), await parked(bus)) == (7, [])
 
 
-@pytest.mark.soak(ci_step=3)
 @pytest.mark.slow
 @pytest.mark.parametrize(("read", "name"), [(0, "orders.csv"), (1, "orders.csv"), (1, "mended.csv"), (3, "mended.csv")])
 async def test_a_correction_is_parked_when_the_second_reading_of_the_faulty_file_broke_off(

@@ -126,7 +126,6 @@ async def test_parts_with_keys_are_gathered_again() -> None:
         await check_ended(bus)
 
 
-@pytest.mark.soak(ci_step=3)
 @pytest.mark.parametrize("verb", ["release", "discard"])
 @pytest.mark.parametrize(("steps", "kind"), [((), "dead"), ((LOOK_UP,), "quarantine")])
 async def test_a_failed_message_blocks_its_key_until_an_operator_acts_r14(
@@ -172,7 +171,6 @@ async def test_a_message_with_bad_data_keeps_its_place_through_a_reload_r14() ->
         assert systems.calls == ["a1", "a2", "a3"]
 
 
-@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize("duplicate", ["answer", "drop", "park"])
 @pytest.mark.parametrize("is_handed", [False, True])
 async def test_a_duplicate_takes_no_place(duplicate: str, is_handed: bool) -> None:

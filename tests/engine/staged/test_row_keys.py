@@ -83,7 +83,6 @@ async def release(bus: Harness, text: str = "", box: HeldQueue = "quarantine") -
     ids=["route", "lines", "types", "brackets", "split", "array", "list", "xml"],
 )
 @pytest.mark.slow
-@pytest.mark.soak(ci_step=3)
 async def test_good_and_bad_rows_are_found_by_their_keys(text: str, body: str) -> None:
     async with open_harness(text) as bus:
         await drop(bus, body)
@@ -258,7 +257,6 @@ async def discard_and_prune(bus: Harness) -> None:
 @pytest.mark.parametrize("is_pruned", [False, True])
 @pytest.mark.parametrize("name", ["orders.csv", ""], ids=["file", "request"])
 @pytest.mark.slow
-@pytest.mark.soak(ci_step=3)
 async def test_rows_of_a_broken_message_that_were_never_gathered_are_no_duplicates(name: str, is_pruned: bool) -> None:
     async with open_harness(config(f"{ONCE}\n{BRIEF}", after=GATHER)) as bus:
         await drop(bus, CUT_OFF, name)

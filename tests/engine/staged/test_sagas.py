@@ -185,7 +185,6 @@ async def test_a_target_that_does_not_answer_in_time_is_no_longer_waited_for() -
 
 @pytest.mark.parametrize("dies_at", ["stock", "bank", "carrier", "refund", "unstock"])
 @pytest.mark.slow
-@pytest.mark.soak(ci_step=3)
 async def test_a_saga_goes_on_where_it_was_after_a_restart_and_does_nothing_twice_r20(
     dies_at: str, tmp_path: Path
 ) -> None:

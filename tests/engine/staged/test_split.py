@@ -64,7 +64,6 @@ async def release(bus: Harness, letter: Any, body: bytes) -> None:
     ids=["cut off", "null", "one line", "csv"],
 )
 @pytest.mark.slow
-@pytest.mark.soak(ci_step=4)
 async def test_a_corrected_message_is_gathered_once_with_all_its_parts(read: str, broken: str, whole: str) -> None:
     async with open_harness(CONFIG.replace("READ", read)) as bus:
         await bus.send("orders", broken)

@@ -33,7 +33,6 @@ MESSAGE = b"MSH|^~\\&|A\rPID|1\r"
     ],
     ids=["csv", "xml", "hl7-batch", "hl7-single"],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_an_unchanged_part_is_written_in_the_format_of_the_write(
     format: str, path: str, body: bytes, part: bytes, place: str
 ) -> None:

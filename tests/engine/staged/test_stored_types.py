@@ -150,14 +150,12 @@ WAYS = [
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("steps", "place"), WAYS)
-@pytest.mark.soak(ci_step=5)
 async def test_a_cell_keeps_its_decimal_mark(steps, place):
     assert await result([COMMA, *steps], f"{place} * 1") == "1250"
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("steps", "place"), WAYS)
-@pytest.mark.soak(ci_step=5)
 async def test_a_value_keeps_its_type(steps, place):
     first = [JSON, """{ set = { "body.rows" = '[{"qty": sample()}]' } }"""]
     assert json.loads(await result([*first, *steps], f"described({place})", "{}")) == described(typed_sample())
@@ -172,7 +170,6 @@ async def test_a_tree_that_was_stored_without_types_is_right_or_refused(steps, p
     assert "with a fraction" in found if place == "body[0].qty" else found == "1250"
 
 
-@pytest.mark.soak(ci_step=2)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("read", "steps", "text", "expected"),

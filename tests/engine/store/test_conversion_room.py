@@ -20,7 +20,6 @@ from esb.errors import StoreFull
 
 @pytest.mark.slow
 @pytest.mark.parametrize("version", [11, 19])
-@pytest.mark.soak(ci_step=2)
 async def test_a_restored_old_store_is_refused_unchanged_and_converted_with_the_room_that_is_named(
     tmp_path: Path, version: int
 ) -> None:

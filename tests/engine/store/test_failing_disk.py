@@ -56,7 +56,6 @@ async def kept(folder: Path) -> tuple[set[str], bool]:
         return {row.uid for row in rows}, (await store.query(check_accounting_now)).balanced
 
 
-@pytest.mark.soak(ci_step=4)
 @pytest.mark.parametrize("at", [6, 7, 20, 30])
 async def test_after_a_failed_fsync_no_lost_message_is_acknowledged(tmp_path: Path, at: int) -> None:
     await made(tmp_path)

@@ -67,7 +67,6 @@ async def test_a_file_with_foreign_settings_is_refused_r8(tmp_path: Path) -> Non
 
 @pytest.mark.parametrize("number", range(1, 9))
 @pytest.mark.strace
-@pytest.mark.soak(ci_step=3)
 async def test_a_store_that_cannot_be_made_leaves_nothing_in_the_way_of_the_next_r8(
     tmp_path: Path, number: int
 ) -> None:

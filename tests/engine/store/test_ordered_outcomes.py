@@ -42,7 +42,6 @@ async def work(folder, seed):
     return released, [rows_of(folder, f"SELECT * FROM {table}") for table in TABLES]
 
 
-@pytest.mark.soak(ci_step=4)
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 async def test_outcomes_in_bulk_release_and_save_the_same_as_single_ones(tmp_path, monkeypatch, seed):

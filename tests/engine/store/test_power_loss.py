@@ -134,7 +134,6 @@ async def traced(folder: Path, messages: int, *, is_encrypted: bool) -> tuple[Di
     return disk, log
 
 
-@pytest.mark.soak(ci_step=2)
 @pytest.mark.strace
 @pytest.mark.parametrize("is_encrypted", [False, True], ids=["plain", "encrypted"])
 @pytest.mark.parametrize(("messages", "cuts"), [(8, 15), pytest.param(16, 30, marks=pytest.mark.soak)])

@@ -50,7 +50,6 @@ async def quarantined(bus: Harness) -> list[str]:
         ("SELECT 1", {"once": "k"}),
     ],
 )
-@pytest.mark.soak(ci_step=2)
 async def test_another_body_is_quarantined_once_and_can_be_released_r2(statement: str, more: dict[str, Any]) -> None:
     async with open_harness(CONFIG) as bus:
         first = await bus.send("r", "old", source_id="1", **more)

@@ -64,7 +64,6 @@ async def test_journeys_that_would_fill_the_space_give_way_to_bodies_and_that_is
         await store.maintenance.check_space()
 
 
-@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize("field", ["source_id", "key"])
 @pytest.mark.slow
 async def test_ids_or_keys_that_fill_the_space_stay_beside_the_bodies_and_that_is_reported(

@@ -104,7 +104,6 @@ def compare(name, rounds):
 
 
 @pytest.mark.parametrize("name", ROUTES)
-@pytest.mark.soak(ci_step=3)
 def test_the_key_changes_no_answer_to_any_fault(name):
     compare(name, [("POST", fault) for fault in FAULTS])
 

@@ -566,7 +566,6 @@ async def test_held_watches_dead_letters_and_hides_a_hidden_value_in_the_name_of
         (["confirmations"], ["mail opened route.pairs"]),
     ],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_the_recipe_of_the_manual_alerts_when_a_confirmation_is_missing(
     routes: list[str], events: list[str]
 ) -> None:

@@ -180,7 +180,6 @@ async def run_rounds(folder, hapi, postgresql, rounds, *, asks=True, batch="", w
     return [patients[item] for item in sent], [rows[item] for item in sent]
 
 
-@pytest.mark.soak(ci_step=2)
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize(
     ("rounds", "batch", "words"),

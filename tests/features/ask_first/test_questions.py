@@ -178,7 +178,6 @@ async def test_the_condition_says_which_answer_means_not_arrived(not_arrived, an
 
 @pytest.mark.slow
 @pytest.mark.parametrize("failure", ["down", "timeout", "500", "429", "401", cut_off])
-@pytest.mark.soak(ci_step=5)
 async def test_a_question_without_an_answer_is_asked_again(failure):
     async with open_harness(config()) as bus:
         uid = await lost(bus, failure, failure, FOUND)

@@ -132,7 +132,6 @@ async def check_pause(pauser: BusProcess, other: BusProcess) -> None:
     await wait_for_delivery(other, uid, "delivered")
 
 
-@pytest.mark.soak(ci_step=2)
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("names", [("old", "new"), ("new", "old")], ids=lambda names: f"{names[0]} delivers")
 async def test_an_old_and_a_new_node_share_deliveries_keys_pauses_and_requests(
@@ -164,7 +163,6 @@ async def test_an_old_and_a_new_node_share_deliveries_keys_pauses_and_requests(
             assert "Traceback" not in node.log.read_text()
 
 
-@pytest.mark.soak(ci_step=2)
 @pytest.mark.timeout(300)
 async def test_a_bus_before_1_0_is_refused_by_commands_and_nodes(broker: Rabbit, tmp_path: Path) -> None:
     (tmp_path / "source").mkdir()

@@ -94,7 +94,6 @@ async def turn_homes_on(node: BusProcess) -> None:
 
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("workers", [[], ["--workers", "2"]], ids=["one process", "workers"])
-@pytest.mark.soak(ci_step=2)
 async def test_nothing_is_lost_and_earlier_keys_stay_known(
     broker: Rabbit, old_source: Path, tmp_path: Path, workers: list[str]
 ) -> None:

@@ -91,7 +91,6 @@ async def test_a_draft_survives_a_restart(tmp_path: Path) -> None:
         ("# password", "about", 7),
     ],
 )
-@pytest.mark.soak(ci_step=4)
 async def test_an_error_has_its_line_and_stops_everything(api: Api, old: str, new: str, line: int) -> None:
     draft = await api.edit(old, new)
     assert [item["line"] for item in (await api("show", **draft))["problems"]] == [line]
@@ -262,7 +261,6 @@ def test_all_workers_get_a_signed_draft(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("end", ["apply", "discard", "deploy"])
-@pytest.mark.soak(ci_step=3)
 async def test_a_reload_that_takes_an_edit_back_leaves_a_draft_that_restores_it(tmp_path: Path, end: str) -> None:
     file = tmp_path / "routes.toml"
     newer = "# newer\n" + CONFIG

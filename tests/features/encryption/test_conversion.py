@@ -126,7 +126,6 @@ async def test_a_conversion_changes_no_value_and_leaves_none_readable(tmp_path: 
 
 @pytest.mark.slow
 @CHANGES
-@pytest.mark.soak(ci_step=2)
 async def test_a_conversion_goes_on_after_a_stop_behind_any_chunk(tmp_path: Path, before: tuple[str, ...]) -> None:
     await fill(tmp_path, *before)
     seen: list[Any] = []

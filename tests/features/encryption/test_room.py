@@ -20,7 +20,6 @@ from esb.features.encryption.conversion import Conversion
 @pytest.mark.parametrize(
     ("before", "large"), [((), 1), ((), 25_000_000), ((OLD_KEY,), 25_000_000)], ids=["rows", "file", "rotation"]
 )
-@pytest.mark.soak(ci_step=3)
 async def test_the_conversion_waits_unbegun_and_ends_with_the_room_that_it_names(
     tmp_path: Path, before: tuple[str, ...], large: int
 ) -> None:

@@ -163,7 +163,6 @@ async def test_a_hold_without_the_key_of_its_tokens_stops_pruning_and_other_eras
 
 @pytest.mark.parametrize("sealed", ["", '[bus]\nencrypt = "secret:store"\n'])
 @pytest.mark.parametrize(("step", "later"), [("tokenize", ""), ("hash", ""), ("tokenize", "hash"), ("hash", "hash")])
-@pytest.mark.soak(ci_step=3)
 async def test_tokens_of_a_removed_step_or_a_replaced_key_are_named_and_held(tmp_path, step, later, sealed):
     def opened(text, key=KEY["key"]):
         text = text.replace("[secrets]", '[secrets]\nstore = "file:store"') + sealed

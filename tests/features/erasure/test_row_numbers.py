@@ -47,7 +47,6 @@ async def erase_from(folder: Path, rows: list[str]) -> Any:
 
 
 @pytest.mark.parametrize(("count", "position"), [(1100, KEY), (1100, KEY - 1), (KEY, 5)])
-@pytest.mark.soak(ci_step=3)
 async def test_a_key_that_equals_a_line_or_the_number_of_rows_is_erased_completely(
     tmp_path: Path, count: int, position: int
 ) -> None:

@@ -47,7 +47,6 @@ async def found_at(bus: Harness, path: str, **request: Any) -> list[str]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("typed", ["100", "100.0", "1e2"])
-@pytest.mark.soak(ci_step=3)
 async def test_a_search_a_hold_and_an_erasure_find_the_business_keys_in_both_spellings(
     typed: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -75,7 +74,6 @@ async def test_a_search_a_hold_and_an_erasure_find_the_business_keys_in_both_spe
         ('"json"', '"json", shape = "o@1"'),
     ],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_an_erasure_leaves_a_declared_code_with_other_letters(old: str, new: str) -> None:
     files = {"contracts/o@1.toml": '[field]\nk = { type = "text" }\n'}
     async with open_harness(f"esb = 2{ROUTE.replace(old, new)}", files=files) as bus:

@@ -58,7 +58,6 @@ def send(document: str) -> dict:
     ],
     ids=range(7),
 )
-@pytest.mark.soak(ci_step=3)
 def test_tables_of_the_project_give_their_fields(units: str | bytes, declared: str, rule: str) -> None:
     assert new_map({"units.csv": units, "buyers.csv": BUYERS}, declared).keys() == {"buyer"}  # one row
     assert f"u = '{rule}'" in Path("routes.toml").read_text()

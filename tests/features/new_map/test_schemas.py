@@ -187,7 +187,6 @@ def test_a_json_schema_needs_no_dollar_schema(tree: dict) -> None:
         ("sep=;\r\nNo;Größe;\r\n;;\r\n", "utf-8"),
     ],
 )
-@pytest.mark.soak(ci_step=3)
 def test_a_header_from_a_spreadsheet_gives_its_encoding_and_no_empty_row(file: Path, text: str, encoding: str) -> None:
     Path("h.csv").write_bytes(text.encode(encoding))
     typed("esb new map m --from in.json --to h.csv")

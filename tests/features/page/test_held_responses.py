@@ -79,7 +79,6 @@ async def test_the_item_shows_the_response_that_its_expression_has_read_and_no_o
         ({"price": 5}, {}, False),
     ],
 )
-@pytest.mark.soak(ci_step=4)
 async def test_a_reply_is_shown_and_asked_for_again_only_if_the_wrong_value_is_in_it(
     tmp_path: Path, price: object, body: dict[str, object], is_shown: bool
 ) -> None:

@@ -97,7 +97,6 @@ async def test_equal_causes_form_one_group_whose_title_has_none_of_their_values(
     ("route", "body"),
     [("accounts", {"iban": "7391"}), ("accounts", {"iban": "7391", "n": 7391}), ("sums", {"iban": "DE7391-5500"})],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_no_title_has_a_hidden_value(tmp_path: Path, route: str, body: object) -> None:
     async with open_causes(tmp_path, BY_IBAN) as bus:
         await send(bus, route, body)

@@ -243,7 +243,6 @@ async def test_a_table_can_be_edited_beside_a_finding_of_the_running_configurati
 
 
 @pytest.mark.parametrize("way", [by_apply, by_canary, by_text, by_schedule, by_approval])
-@pytest.mark.soak(ci_step=3)
 async def test_a_start_after_a_kill_records_the_change_that_it_completes(tmp_path, monkeypatch, way):
     """A copy of the folder after a rename is what a kill there would leave."""
     live, copies, rename = tmp_path / "live", [], Path.rename
@@ -274,7 +273,6 @@ async def test_a_start_after_a_kill_records_the_change_that_it_completes(tmp_pat
 
 
 @pytest.mark.parametrize("rule", [RULE, ROUTE_RULE], ids=["target", "route"])
-@pytest.mark.soak(ci_step=2)
 async def test_an_old_breach_is_a_problem_until_its_last_row_is_mended(tmp_path, rule):
     async with open_table_bus(tmp_path, CONFIG, {**BROKEN, "policy.toml": rule + b'severity = "warning"'}) as tables:
         (tmp_path / "policy.toml").write_bytes(rule)

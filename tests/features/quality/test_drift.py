@@ -135,7 +135,6 @@ async def test_drift_is_in_status_until_an_operator_agrees_also_after_a_restart_
         ("id,amount,day,note", "7,,2026-03-02,n", ["body.amount is missing in 100% of messages, was 0%"]),
     ],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_the_rows_of_a_large_file_are_compared_with_those_of_the_file_before(
     header: str, row: str, news: list[str]
 ) -> None:

@@ -57,7 +57,6 @@ async def deploy(plant: Plant, *configs: str) -> Any:
     ],
     ids=["two causes", "changes without effect", "an undone field", "an undone detour", "two attempts"],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_only_changes_with_an_effect_are_causes(tmp_path: Path, configs: list[str], counts: list[int]) -> None:
     async with open_plant(tmp_path) as plant:
         await plant.order(1, 5001)
@@ -140,7 +139,6 @@ async def test_a_replay_asks_for_a_choice_when_another_route_has_the_former_name
 
 
 @pytest.mark.parametrize(("number", "counts"), [(1, [1, 0]), (5002, [])], ids=["corrected", "not affected"])
-@pytest.mark.soak(ci_step=2)
 async def test_a_correction_whose_findings_are_left_out_is_still_a_cause(
     tmp_path: Path, number: int, counts: list[int]
 ) -> None:

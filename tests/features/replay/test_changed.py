@@ -39,7 +39,6 @@ async def finish_replays(plant: Plant) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("config", [CONFIG, HANDED_OVER, MAPPED_THEN_SPLIT], ids=["direct", "handed over", "split"])
-@pytest.mark.soak(ci_step=3)
 async def test_the_button_at_a_target_sends_only_the_changed_ones_and_only_once(tmp_path: Path, config: str) -> None:
     async with open_plant(tmp_path, config) as plant:
         await plant.order(4711, 5001, 4712)

@@ -26,7 +26,6 @@ to = ["out"]
 
 
 @pytest.mark.parametrize("padding", [0, 300_000])
-@pytest.mark.soak(ci_step=2)
 async def test_each_correction_replaces_the_file_that_nobody_has_changed(tmp_path: Path, padding: int) -> None:
     def read_rule(name: str) -> int:
         return int(json.loads((tmp_path / "out" / name).read_bytes())["rule"])

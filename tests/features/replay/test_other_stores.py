@@ -95,7 +95,6 @@ async def machine(tmp_path: Path) -> AsyncIterator[Machine]:
 
 
 @each_order
-@pytest.mark.soak(ci_step=3)
 async def test_only_the_order_that_another_worker_has_cancelled_is_left_out(machine: Machine, config: str) -> None:
     await machine.send(machine.one, 1, "open")
     await machine.send(machine.one, 2, "open")
@@ -106,7 +105,6 @@ async def test_only_the_order_that_another_worker_has_cancelled_is_left_out(mach
 
 
 @each_order
-@pytest.mark.soak(ci_step=3)
 async def test_two_workers_fill_a_target_in_the_order_of_each_key(
     machine: Machine, config: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -127,7 +125,6 @@ async def test_an_amendment_that_another_worker_repeats_too_keeps_no_order_back(
 
 
 @pytest.mark.parametrize(("later", "is_sent"), [("", True), ("open", True), ("cancelled", False)])
-@pytest.mark.soak(ci_step=3)
 async def test_a_release_stops_only_at_a_later_and_different_value(machine: Machine, later: str, is_sent: bool) -> None:
     await machine.apply(PUT)
     await machine.send(machine.two, 1, "offered")

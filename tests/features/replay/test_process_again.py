@@ -90,7 +90,6 @@ async def process(plant: Plant, runs: int = 2, **which: Any) -> None:
         ("erp", "erp topic:news", 0),
     ],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_the_right_target_gets_each_message_once(tmp_path: Path, old: str, new: str, wrong: int) -> None:
     async with open_plant(tmp_path, going(old)) as plant:
         await plant.order(1, 2)
@@ -103,7 +102,6 @@ async def test_the_right_target_gets_each_message_once(tmp_path: Path, old: str,
 
 
 @pytest.mark.parametrize("to", ["wms", "route:b", "route:d", "topic:news"])
-@pytest.mark.soak(ci_step=4)
 async def test_a_corrected_map_reaches_the_target_by_any_way(tmp_path: Path, to: str) -> None:
     async with open_plant(tmp_path, going(to)) as plant:
         await plant.order(1, 5001)
@@ -414,7 +412,6 @@ NEXT = '[route.b]\nfrom = { route = true }\ndo = [{ read = "json" }]\nto = ["wms
 @pytest.mark.parametrize(
     ("config", "to"), [(CONFIG, "wms"), (CONFIG, "route:b"), (BY_ORDER_KEY, "wms")], ids=["key", "handed", "order"]
 )
-@pytest.mark.soak(ci_step=3)
 async def test_an_order_does_not_follow_its_amendment(tmp_path: Path, config: str, to: str) -> None:
     config = encrypting(config, tmp_path)
     async with open_plant(tmp_path, config + NEXT) as plant:
@@ -442,7 +439,6 @@ SHAPES = {
 
 
 @pytest.mark.parametrize("shape", SHAPES)
-@pytest.mark.soak(ci_step=3)
 async def test_a_further_target_is_filled_and_the_first_gets_no_repeat(tmp_path: Path, shape: str) -> None:
     async with open_plant(tmp_path, SHAPES[shape]) as plant:
         await plant.order(1, 3)

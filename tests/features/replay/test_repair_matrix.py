@@ -121,7 +121,6 @@ def judge(name: str, before: dict[str, Counter[Any]], after: dict[str, Counter[A
 
 @pytest.mark.parametrize(("state", "way"), EXCEPTIONS)
 @pytest.mark.parametrize("runs", [1, pytest.param(2, marks=pytest.mark.soak)])
-@pytest.mark.soak(ci_step=5)
 async def test_a_repair_gives_each_target_what_it_should_have_got(
     tmp_path: Path, state: str, way: str, runs: int
 ) -> None:

@@ -42,7 +42,6 @@ async def open_shop(folder, text, *files):
             yield harness, db
 
 
-@pytest.mark.soak(ci_step=7)
 @SIZES
 @pytest.mark.parametrize("files", [("A,2 B,3", "A,1 C,1"), ("A,2 B,3 A,1 C,1",)])
 @pytest.mark.parametrize(("fields", "replaced", "total"), [({}, 1, 10), ({"keep_newer": False}, 0, 20)])
@@ -63,7 +62,6 @@ async def test_a_replay_sends_only_the_newest_values(tmp_path, text):
 
 
 @pytest.mark.parametrize("request_line", ["PUT /p/{body.id}?shop={body.pieces}", "PUT /p", "PATCH /p/{body.id}"])
-@pytest.mark.soak(ci_step=3)
 async def test_a_change_that_may_be_for_another_record_is_left_out(request_line):
     address = request_line.replace(" ", " http://127.0.0.1:9")
     text = CONFIG.replace('sql = "sqlite:///shop.db"\ntable = "orders"\nupsert = "id"', f'http = "{address}"')

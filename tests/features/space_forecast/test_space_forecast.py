@@ -58,7 +58,6 @@ async def test_a_nightly_file_is_reported_after_its_third_night_with_its_route(s
 
 @pytest.mark.slow
 @pytest.mark.parametrize("setting", [{"journey": "30d"}, {"split": ""}, {"space": "15MB"}])
-@pytest.mark.soak(ci_step=3)
 async def test_a_route_that_fits_and_a_store_that_is_nearly_empty_are_not_reported(setting: dict[str, str]) -> None:
     assert await warnings([40] * 3, **setting) == [""] * 3
 

@@ -96,7 +96,6 @@ async def deploy(tables, content, name="plants.csv"):
     return await problems(tables)
 
 
-@pytest.mark.soak(ci_step=7)
 @pytest.mark.parametrize("decision", ["restore", "accept"])
 @pytest.mark.parametrize("is_read_only", [False, True])
 async def test_a_file_without_an_edit_is_a_problem_until_one_decision(tmp_path, monkeypatch, decision, is_read_only):
@@ -158,7 +157,6 @@ async def keep_only_the_history(tables):
 
 
 @pytest.mark.parametrize("event", ["touch", "merge", "upgrade"])
-@pytest.mark.soak(ci_step=3)
 async def test_a_rewritten_file_is_no_proof_that_git_has_the_edit(tmp_path, event):
     file = tmp_path / "lookups/plants.csv"
     async with open_table_bus(tmp_path, CONFIG) as tables:
@@ -225,7 +223,6 @@ async def test_another_edit_restores_an_edit_in_a_file_with_other_columns(tmp_pa
 
 
 @pytest.mark.parametrize("decision", ["restore", "accept"])
-@pytest.mark.soak(ci_step=2)
 async def test_a_decision_needs_the_approval_of_its_table(tmp_path, decision):
     async with open_table_bus(tmp_path) as tables:
         await tables.act("/approve", (await tables.change("terms.csv", total=">= 0", days="5"))["draft"], "abe")
@@ -279,7 +276,6 @@ async def test_the_store_alone_keeps_the_edits(tmp_path):
 
 
 @pytest.mark.parametrize("is_read_only", [False, True])
-@pytest.mark.soak(ci_step=2)
 async def test_an_encrypted_store_alone_keeps_the_edits(tmp_path, monkeypatch, is_read_only):
     if is_read_only:
         make_read_only(monkeypatch)

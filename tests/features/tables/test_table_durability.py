@@ -19,7 +19,6 @@ CHANGED = PLANTS.replace(b"Bonn", b"Ulm")
 
 
 @pytest.mark.parametrize("case", ["plain", "read-only", "rolled back"])
-@pytest.mark.soak(ci_step=3)
 async def test_a_kill_at_each_step_leaves_the_old_or_the_new_table_everywhere(tmp_path, monkeypatch, case):
     """A copy of the folder before each rename, and after each commit, is what a kill there would leave."""
     live, copies, rename = tmp_path / "live", [], Path.rename

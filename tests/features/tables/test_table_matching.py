@@ -48,7 +48,6 @@ def shorten(answer):
     ],
     ids=["default", "otherwise", "expression", "missing"],
 )
-@pytest.mark.soak(ci_step=4)
 async def test_the_form_and_the_bus_agree(tmp_path, text):
     orders = [
         ("DE", "01067", "45"),

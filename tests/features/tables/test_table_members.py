@@ -155,7 +155,6 @@ sys.addaudithook(kill_at_rename)
 
 @pytest.mark.parametrize(("renamed", "plant"), [(".plants.csv.part", "Bonn"), (".last-good.part", "Ulm")])
 @pytest.mark.slow
-@pytest.mark.soak(ci_step=2)
 async def test_a_process_that_is_killed_in_an_apply_has_the_old_or_the_new_table(tmp_path, renamed, plant):
     text = CONFIG.format(group="shop").replace("[bus]", '[bus]\nplugins = "local"')
     write_config(tmp_path, text, {**FILES, "local/kill.py": KILL})
@@ -190,7 +189,6 @@ async def test_a_change_reaches_the_store_of_a_run_without_workers_at_once(tmp_p
         assert bus.stop() == 0
 
 
-@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize(("decision", "plant"), [("restore", "Ulm"), ("accept", "Bonn")])
 async def test_a_deployment_stays_on_its_node_and_one_decision_reaches_all(broker, tmp_path, decision, plant):
     for name in "ab":

@@ -110,7 +110,6 @@ async def test_the_advice_for_one_held_message_is_in_the_singular(tables: TableB
 
 
 @pytest.mark.parametrize(("refusals", "end"), [(2, "The replay has sent 2"), (3, "Not everything has arrived")])
-@pytest.mark.soak(ci_step=2)
 async def test_an_editor_sees_how_the_replay_of_a_change_ends(tables: TableBus, refusals: int, end: str) -> None:
     tables.harness.targets["erp"].answer(*[Rejected("plant")] * refusals)
     for number in (1, 2):

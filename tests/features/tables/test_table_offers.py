@@ -94,7 +94,6 @@ async def test_a_change_that_a_stop_has_cut_short_reaches_the_others_after_the_s
 
 
 @pytest.mark.parametrize(("answering", "plant"), [("ab", "Ulm"), ("ba", "Ulm"), ("a", "Bonn")])
-@pytest.mark.soak(ci_step=3)
 async def test_a_change_is_only_history_when_no_member_runs_it(start, answering, plant):
     members = {name: await start(name) for name in "abc"}
     await members["a"].change(code="B", plant="Ulm")

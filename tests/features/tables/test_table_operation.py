@@ -38,7 +38,6 @@ async def test_an_undo_takes_a_change_that_was_rolled_back_out_of_the_file(tmp_p
 
 
 @pytest.mark.parametrize("is_older", [False, True])
-@pytest.mark.soak(ci_step=2)
 async def test_a_rolled_back_row_returns_neither_with_a_draft_nor_with_a_deployment(tmp_path, is_older):
     file = tmp_path / "lookups/plants.csv"
     async with open_table_bus(tmp_path) as tables:
@@ -77,7 +76,6 @@ async def test_a_canary_holds_changes_up_and_is_not_revived_by_them(tmp_path):
         assert tables.bus.parts[CanarySlot].trial.state == "undone"
 
 
-@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize("at_once", [True, False])
 async def test_an_editor_does_not_update_the_deliveries_of_other_routes(tmp_path, at_once):
     async with open_table_bus(tmp_path) as tables:

@@ -55,7 +55,6 @@ async def send(tables, rows, path="in/day.csv"):
     await tables.harness.settled()
 
 
-@pytest.mark.soak(ci_step=3)
 @pytest.mark.parametrize("text", [CONFIG, WHOLE, HANDED_OVER, STREAMED], ids=["split", "whole", "handed", "streamed"])
 async def test_a_corrected_file_stays_held_and_its_release_warns(tmp_path, text):
     async with open_table_bus(tmp_path, text) as tables:
@@ -77,7 +76,6 @@ async def test_a_corrected_file_stays_held_and_its_release_warns(tmp_path, text)
 @pytest.mark.parametrize(
     ("rows", "path"), [("4,B 5,K 6,B", "in/day.csv"), ("1,B 5,K 6,B", "in/day.csv"), (CORRECTED, "other/day.csv")]
 )
-@pytest.mark.soak(ci_step=3)
 async def test_another_file_of_the_same_name_does_not_hold_it(tmp_path, rows, path):
     async with open_table_bus(tmp_path, CONFIG) as tables:
         await send(tables, MONDAY)
@@ -182,7 +180,6 @@ async def test_a_later_file_that_cannot_be_compared_is_named_and_holds(tmp_path)
         assert len(tables.sent()) == 3
 
 
-@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize(
     "text", [WHOLE, STREAMED, STREAMED.replace(', max_bad = "any"', "")], ids=["whole", "streamed", "row"]
 )

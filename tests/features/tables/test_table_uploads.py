@@ -92,7 +92,6 @@ async def test_a_second_upload_can_replace_the_first(tmp_path):
     ],
     ids=range(7),
 )
-@pytest.mark.soak(ci_step=3)
 async def test_a_number_keeps_its_value_or_is_refused(tmp_path, own, option, data, price):
     async with open_table_bus(tmp_path, PRICES + option, {"lookups/prices.csv": own}) as tables:
         if price is None:
@@ -132,7 +131,6 @@ async def test_a_pasted_number_that_can_be_misread_is_spelt_out(tmp_path):
         (b"Plants of 2026,,\r\n\r\n" + PLANTS + b"M,1,4\n", ""),
     ],
 )
-@pytest.mark.soak(ci_step=4)
 async def test_the_traces_of_a_spreadsheet_are_named(tmp_path, data, warning):
     async with open_plants(tmp_path) as tables:
         review = await upload(tables, data)
@@ -164,7 +162,6 @@ async def test_reading_stops_at_the_limit(tmp_path, monkeypatch, is_workbook):
         ({"column": "plant"}, [("changed", "K", "3900", "5")]),
     ],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_a_part_of_a_change_can_be_undone(tmp_path, part, undone):
     async with open_plants(tmp_path) as tables:
         await apply(tables, "r", {"code": "K", "plant": "3000", "size": "5"}, {"code": "M", "plant": "1", "size": "1"})

@@ -287,7 +287,6 @@ class TestInOneProcess:
 
     @pytest.mark.slow
     @pytest.mark.parametrize("was_there", [False, True])
-    @pytest.mark.soak(ci_step=2)
     async def test_a_failed_apply_removes_only_the_new_files(
         self, bus: PageBus, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, was_there: bool
     ) -> None:

@@ -51,7 +51,6 @@ async def count(bus: Bus, rows: str) -> int:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("text", [PLAIN, BY_KEY, ORDERED], ids=["plain", "once", "order_by"])
-@pytest.mark.soak(ci_step=3)
 async def test_each_worker_knows_the_positions_and_recognises_a_repeat(tmp_path: Path, text: str) -> None:
     async with worker(tmp_path, 1, text) as one, worker(tmp_path, 2, text) as two:
         first = await acceptor(one).many(RECORDS[:10])

@@ -80,7 +80,6 @@ async def count(buses: Sequence[Bus], condition: str = "true") -> int:
 
 
 @pytest.mark.parametrize(("is_encrypted", "note"), [(False, ""), (True, "large" * 60_000)], ids=["plain", "encrypted"])
-@pytest.mark.soak(ci_step=2)
 async def test_keys_hold_when_a_worker_is_added(tmp_path: Path, is_encrypted: bool, note: str) -> None:
     text = encrypting(BY_KEY, tmp_path) if is_encrypted else BY_KEY
     async with workers(tmp_path, text, 1, Double("erp")) as [one]:
@@ -214,7 +213,6 @@ async def test_a_declared_code_takes_the_key_of_its_number_only_with_the_same_bo
 
 @pytest.mark.parametrize("first", [0, *(pytest.param(number, marks=pytest.mark.soak) for number in (1, 2))])
 @pytest.mark.parametrize(("before", "after"), [(BY_KEY, ORDERED), (ORDERED, BY_KEY)], ids=["joins", "spreads"])
-@pytest.mark.soak(ci_step=2)
 async def test_keys_hold_while_only_some_workers_have_moved_a_route(
     tmp_path: Path, before: str, after: str, first: int
 ) -> None:

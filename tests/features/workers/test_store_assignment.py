@@ -101,7 +101,6 @@ async def test_a_route_that_was_removed_before_the_first_workers_finds_its_keys_
 
 
 @pytest.mark.parametrize("state", ["resumed", "paused", "not yet run"])
-@pytest.mark.soak(ci_step=3)
 async def test_new_workers_pause_for_a_late_was_only_until_it_is_accepted(tmp_path: Path, state: str) -> None:
     def reading(name: str, more: str = "") -> Config:
         source = '{ sql = "sqlite:///a.db", table = "sales", growing = "id" }'
@@ -124,7 +123,6 @@ async def test_new_workers_pause_for_a_late_was_only_until_it_is_accepted(tmp_pa
 
 
 @pytest.mark.parametrize("has_started", [False, True])
-@pytest.mark.soak(ci_step=2)
 async def test_new_workers_wait_with_a_restored_store_until_it_is_resumed(tmp_path: Path, has_started: bool) -> None:
     config = loaded(tmp_path, route("notes", "out"))
     async with open_bus(config, load_plugins(), durable=False):
@@ -154,7 +152,6 @@ async def test_only_a_group_without_memory_goes_to_a_new_worker(tmp_path: Path) 
 
 
 @pytest.mark.parametrize("is_waiting", [True, False])
-@pytest.mark.soak(ci_step=2)
 async def test_an_upgrade_joins_two_stores_only_when_nothing_waits(tmp_path: Path, is_waiting: bool) -> None:
     apart = ORDERED + route("orders", FIRST) + route("notes", SECOND)
     before = loaded(tmp_path, apart)
@@ -172,7 +169,6 @@ async def test_an_upgrade_joins_two_stores_only_when_nothing_waits(tmp_path: Pat
 
 
 @pytest.mark.parametrize("is_live", [True, False], ids=["apply", "start"])
-@pytest.mark.soak(ci_step=2)
 async def test_a_join_is_named_by_the_plan_and_the_log(tmp_path: Path, caplog, is_live: bool) -> None:
     apart = ORDERED + route("orders", FIRST) + route("notes", SECOND)
     before = loaded(tmp_path, apart)

@@ -171,7 +171,6 @@ async def test_stops_of_a_source_with_a_limit_do_not_use_up_the_deliveries(artem
 
 
 @pytest.mark.parametrize(("max_receives", "returns"), [(1, 0), (2, 1)])
-@pytest.mark.soak(ci_step=2)
 async def test_a_notification_at_its_last_receive_is_stored_although_the_backlog_is_full(
     moto, tmp_path, max_receives, returns
 ):

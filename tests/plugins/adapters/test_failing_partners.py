@@ -53,6 +53,7 @@ async def test_a_source_reports_its_partner_and_then_fetches_what_it_missed(
 
 @with_each_fault(LISTENING)
 @on_fast_loop
+@pytest.mark.soak(ci_step=1)
 async def test_a_listener_confirms_and_passes_on_only_whole_messages(name: str, fault: Fault, tmp_path: Path) -> None:
     async with Site("source", name, tmp_path).running(LISTENING[name]) as site:
         await until(lambda: name != "serial" or site.bus.services.open_connections.total())
@@ -91,6 +92,7 @@ async def test_a_target_reports_its_partner_and_is_green_only_when_the_message_h
 
 @with_each_fault(READING)
 @on_fast_loop
+@pytest.mark.soak(ci_step=1)
 async def test_a_target_that_reads_reports_its_partner(name: str, fault: Fault, tmp_path: Path) -> None:
     async with Site("target", name, tmp_path).running(READING[name]) as site:
         with site.partner.failing(fault):

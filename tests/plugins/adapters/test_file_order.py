@@ -100,7 +100,6 @@ async def test_a_newer_file_waits_until_an_older_one_has_settled(tmp_path: Path,
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["file", "sftp"])
-@pytest.mark.soak(ci_step=2)
 async def test_an_older_file_that_holds_up_others_is_named(tmp_path: Path, kind: str) -> None:
     clock, growing = SteppedClock(), tmp_path / "server/in" / BY_AGE[0]
     async with folder_of(kind, tmp_path) as (place, put):

@@ -30,13 +30,12 @@ PARTNERS = {"source": FETCHING | LISTENING, "target": WRITING | READING}
 SOAK_ROUNDS = 5
 
 
-def list_cases(step: int = 1) -> list[Any]:
-    """CI has one round of each `step`th adapter, with the fault that is noticed soonest."""
+def list_cases() -> list[Any]:
+    """The short case of an adapter has one round, with the fault that is noticed soonest."""
     cases = []
     for kind, partners in PARTNERS.items():
-        for number, (name, partner) in enumerate(partners.items()):
-            if number % step == 0:
-                cases.append((kind, name, "vanishes" if "vanishes" in partner.faults else "wrong document", 1))
+        for name, partner in partners.items():
+            cases.append((kind, name, "vanishes" if "vanishes" in partner.faults else "wrong document", 1))
             cases += [pytest.param(kind, name, fault, SOAK_ROUNDS, marks=pytest.mark.soak) for fault in partner.faults]
     return cases
 
@@ -146,6 +145,7 @@ class Rounds:
 
 @pytest.mark.parametrize(("kind", "name", "fault", "count"), list_cases())
 @on_fast_loop
+@pytest.mark.soak(ci_step=3)
 async def test_an_adapter_that_is_closed_while_its_partner_fails_leaves_nothing(
     kind: str, name: str, fault: Fault, count: int, tmp_path: Path
 ) -> None:
@@ -156,8 +156,9 @@ async def test_an_adapter_that_is_closed_while_its_partner_fails_leaves_nothing(
         assert await find_leftovers(census, rounds.close_while_broken, count) == {}
 
 
-@pytest.mark.parametrize(("kind", "name", "fault", "count"), list_cases(step=7))
+@pytest.mark.parametrize(("kind", "name", "fault", "count"), list_cases())
 @on_fast_loop
+@pytest.mark.soak(ci_step=9)
 async def test_the_outages_of_a_partner_leave_nothing_in_an_adapter_that_stays_open(
     kind: str, name: str, fault: Fault, count: int, tmp_path: Path
 ) -> None:

@@ -112,7 +112,6 @@ async def is_skipping(harness: Harness) -> bool:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("steps", [(WEIGH, DATE), (DATE, WEIGH), (PAGES, DATE)], ids=["after", "before", "pages"])
-@pytest.mark.soak(ci_step=3)
 async def test_an_outage_leaves_a_gap_and_no_false_reading(tmp_path: Path, steps: tuple[str, ...]) -> None:
     site = Site(tmp_path, EACH_TEN_SECONDS, *steps)
     site.down = {"scale": "down", "list": "down"}
@@ -149,7 +148,6 @@ async def test_no_reading_is_false_in_a_message_that_was_made_of_a_tick(
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("request_text", "runs"), [("SI", 1), ("{today}", 4)])
-@pytest.mark.soak(ci_step=2)
 async def test_a_timer_waits_for_a_called_route_that_always_reads_the_same(
     tmp_path: Path, request_text: str, runs: int
 ) -> None:
@@ -224,7 +222,6 @@ async def test_equal_deliveries_do_not_pile_up_also_across_a_restart_and_the_sta
 @pytest.mark.parametrize(
     ("steps", "to", "target"), [((), "report", "report"), ((PAGES.replace('"list"', '"sales"'),), "out", "sales")]
 )
-@pytest.mark.soak(ci_step=2)
 async def test_a_job_whose_ticks_name_their_period_loses_none(
     tmp_path: Path, steps: tuple[str, ...], to: str, target: str
 ) -> None:
@@ -249,7 +246,6 @@ async def test_a_job_whose_ticks_name_their_period_loses_none(
         pytest.param((), '["out", "other"]', {"out": "down"}, id="another target works"),
     ],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_the_timer_goes_on(tmp_path: Path, steps: tuple[str, ...], to: str, down: dict[str, str]) -> None:
     site = Site(tmp_path, EACH_TEN_SECONDS, *steps, to=to)
     site.down = down

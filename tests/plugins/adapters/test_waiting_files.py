@@ -112,7 +112,6 @@ class Shop:
 
 
 @pytest.mark.parametrize(("kind", "steps"), [*((kind, "enrich") for kind in FILE_SOURCES), ("file", "gather")])
-@pytest.mark.soak(ci_step=5)
 async def test_later_files_pass_a_waiting_file_which_is_read_once_and_ends_in_done(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str, steps: str
 ) -> None:
@@ -136,7 +135,6 @@ async def test_later_files_pass_a_waiting_file_which_is_read_once_and_ends_in_do
 
 @pytest.mark.parametrize("kind", ["file", "sftp"])
 @pytest.mark.parametrize("restarts", [False, True])
-@pytest.mark.soak(ci_step=3)
 async def test_a_waiting_file_whose_steps_fail_in_the_end_moves_to_bad(
     tmp_path: Path, kind: str, restarts: bool
 ) -> None:

@@ -73,7 +73,6 @@ def as_received(binding: Any, mode: str, event: CloudEvent) -> tuple[bytes, dict
 @pytest.mark.slow
 @pytest.mark.parametrize("mode", ["binary", "structured"])
 @pytest.mark.parametrize("binding", [http, kafka, amqp, rabbitmq], ids=lambda module: module.__name__)
-@pytest.mark.soak(ci_step=3)
 async def test_an_event_of_the_sdk_is_sent_on_with_its_attributes_and_data(binding: Any, mode: str) -> None:
     kinds = {
         "application/json": {"n": 590518626939830271, "name": "Müller"},

@@ -75,6 +75,7 @@ def test_each_text_format_with_an_encoding_is_tested_here() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("format", "steps"), list_ways())
+@pytest.mark.soak(ci_step=3)
 async def test_the_media_type_names_the_encoding_of_the_bytes(format: str, steps: str) -> None:
     document, options, *_ = DOCUMENTS[format]
     read = f'{{ read = "{format}"{options}, {ENCODING} }}'

@@ -26,7 +26,6 @@ def split(kind: str, megabytes: int, chunk: int = 262_144) -> dict[str, Any]:
 
 @pytest.mark.parametrize("kind", ["csv", "xml", "json"])
 @pytest.mark.parametrize("megabytes", [64, pytest.param(300, marks=pytest.mark.soak)])
-@pytest.mark.soak(ci_step=3)
 def test_a_large_file_with_ten_thousand_parts_costs_no_memory(kind: str, megabytes: int) -> None:
     output = split(kind, megabytes)
     assert output["parts"] == 10_000
@@ -35,6 +34,5 @@ def test_a_large_file_with_ten_thousand_parts_costs_no_memory(kind: str, megabyt
 
 
 @pytest.mark.parametrize("kind", ["xml", "json", "csv"])
-@pytest.mark.soak(ci_step=3)
 def test_the_parts_are_the_same_whatever_the_chunks(kind: str) -> None:
     assert split(kind, 4, 1_000_000)["digest"] == split(kind, 4, 777)["digest"]

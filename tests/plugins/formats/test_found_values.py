@@ -198,7 +198,6 @@ async def test_a_decimal_comma_counts_for_the_other_number_columns():
         (["01.02.2027", "15.01.2027", "31.02.2027"], 2, 0),
     ],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_a_date_that_begins_with_its_month_puts_its_column_in_doubt(form, cells, sent, held):
     read = READ.replace("decimal", "date").replace("csv", "xlsx" if form == "xlsx" else "csv")
     result = await run([read, SPLIT, WRITE], table(cells, form))

@@ -124,7 +124,6 @@ async def site(base: str, sent: str, keys: str, value: str, step: str, read: str
 
 
 @pytest.mark.parametrize(("value", "step"), FINDERS)
-@pytest.mark.soak(ci_step=5)
 async def test_a_type_loses_no_row(value: str, step: str) -> None:
     for base, sent in (("integer", "0100"), ("decimal", "01.50"), ("boolean", "1"), ("integer", "+49")):
         assert await site(base, sent, f"{sent} 1000", value, step) == f"at {sent}"
@@ -136,7 +135,6 @@ async def test_a_type_loses_no_row(value: str, step: str) -> None:
 
 
 @pytest.mark.parametrize("value", [value for value, step in FINDERS if not step])
-@pytest.mark.soak(ci_step=4)
 async def test_a_string_of_a_number_has_its_zero_only_with_the_type_text(value: str) -> None:
     value = value.replace("body.R.a", "string(body.R.a)")
     assert await site("integer", "0100", "0100", value, "") == "none"

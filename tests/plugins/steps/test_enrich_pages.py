@@ -257,7 +257,6 @@ async def test_one_page_is_not_taken_for_the_whole(user, response, caplog):
         assert "further page" in reason
 
 
-@pytest.mark.soak(ci_step=2)
 @pytest.mark.slow
 @pytest.mark.parametrize("user", USERS)
 async def test_a_target_can_allow_one_page_of_several(user, caplog):
@@ -358,7 +357,6 @@ def until_page(last):
     ("last", "more", "rows"), [(1, "", None), (2, "", None), (3, "", 5), (1, ", repeats = true", 2)]
 )
 @pytest.mark.parametrize("first", ["", ", first = 1"])
-@pytest.mark.soak(ci_step=3)
 async def test_a_repeated_page_ends_the_list_only_if_it_is_short_or_the_step_says_so(last, more, rows, first):
     async with asking(until_page(last), enrich(NUMBERS + first + more)) as (bus, _, uid):
         assert lists(bus) == ([] if rows is None else [ROWS[:rows]])

@@ -126,7 +126,6 @@ async def test_arrays_gives_a_list_for_none_one_and_two_items(name: str) -> None
     assert ([json.loads(json.loads(one)["n"]) for one in sent], said) == ([[], ["a"], ["a", "b"]][: len(bodies)], [])
 
 
-@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize("name", ["json", "yaml", "xml"])
 @pytest.mark.parametrize("between", ["", '{ set = { "header.a" = "\'1\'" } },'])
 async def test_a_single_item_is_split_and_its_part_has_lists(name: str, between: str) -> None:
@@ -269,7 +268,6 @@ async def test_one_name_in_two_namespaces_needs_prefixes() -> None:
         "cii-d16b/CrossIndustryInvoice_100pD16B.xsd",
     ],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_public_documents_come_back_valid_and_with_their_values(corpora: Path, schema: str) -> None:
     folder = corpora.parent / "mapping" / "schemas"
     if not folder.is_dir():

@@ -386,7 +386,6 @@ HIDING = '[bus]\nhide = ["name"]\n[map.renamed]\nwho = "body.name"\n'
 RENAME = '{ read = "yaml" }, { map = "renamed" }, { write = "json" }'
 
 
-@pytest.mark.soak(ci_step=3)
 @pytest.mark.parametrize("form", [(), ("--armor",)])
 @pytest.mark.parametrize("is_at_target", [False, True])
 async def test_a_hidden_value_of_an_encrypted_body_stays_hidden_under_another_name(

@@ -70,6 +70,7 @@ def test_each_option_has_a_test() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("option", TRIALS)
 @pytest.mark.parametrize("which", [pytest.param(0, marks=pytest.mark.soak), 1])
+@pytest.mark.soak(ci_step=4)
 async def test_an_option_changes_the_result(option: str, which: int, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO, "esb")
     trial = TRIALS[option]
@@ -79,6 +80,7 @@ async def test_an_option_changes_the_result(option: str, which: int, caplog: pyt
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", EACH_STEP)
+@pytest.mark.soak(ci_step=4)
 async def test_a_step_obeys_if_and_bad(name: str, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO, "esb")
     trial = WITH_CONDITION[name]
@@ -102,7 +104,6 @@ async def test_a_step_obeys_if_and_bad(name: str, caplog: pytest.LogCaptureFixtu
         'fetch_body = true, by = "{body.s}"',
     ],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_bad_applies_to_a_step_that_runs_from_the_store(step: str) -> None:
     do = f'{{ read = "json" }}, {{ {step}, bad = "BAD" }}'
     assert re.search("(?s)out got 1.*noted", await result(do.replace("BAD", "note")))

@@ -15,7 +15,6 @@ BARE = '{"a": 0, "h": [false], "i": {"j": "x"}}'
 @pytest.mark.parametrize(
     "write", ['"json"', '"jsonl"', '"xml", root = "R"', '"yaml"', '"msgpack"', '"form", nested = "brackets"']
 )
-@pytest.mark.soak(ci_step=5)
 async def test_the_result_is_that_of_a_body_without_empty_values(write: str) -> None:
     [sent] = await written(FULL, f'{{ read = "json" }}, {{ write = {write}, omit_empty = true }}')
     [wanted] = await written(BARE.replace(" ", ""), f'{{ read = "json" }}, {{ write = {write} }}')

@@ -210,7 +210,6 @@ account = 'lookup("p", "A").account'\nprice = 'lookup("p", "A").price'"""
     assert row == {"own": "1", "other": Decimal(other), "account": "4711", "price": Decimal("1.25")}
 
 
-@pytest.mark.soak(ci_step=2)
 @pytest.mark.slow
 @pytest.mark.parametrize("steps", ["", '{ split = "rows" }, ', '{ map = "m", each = "body.rows" }, '])
 async def test_the_date_cells_of_a_workbook_get_the_format_of_dates(steps):

@@ -74,7 +74,6 @@ def test_nothing_is_written_when_one_of_the_files_exists(tmp_path: Path) -> None
         (('{ mine = "stamp" }', "{ mine = 7 }"), "its example is accepted", "7"),
     ],
 )
-@pytest.mark.soak(ci_step=2)
 def test_a_rule_that_a_step_breaks_is_named(tmp_path: Path, change: tuple[str, str], rule: str, printed: str) -> None:
     code, findings = checked(tmp_path, "step", change)
     assert code == 1

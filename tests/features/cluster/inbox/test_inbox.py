@@ -362,7 +362,6 @@ async def test_a_home_that_hung_stores_each_message_once_and_carries_out_no_refu
 
 
 @pytest.mark.parametrize("fault", ["cut", "silence"])
-@pytest.mark.soak(ci_step=2)
 async def test_a_key_that_both_nodes_accepted_is_held_after_the_home_was_cut_off(
     fault: str, group: Group, broker: Rabbit, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -558,7 +557,6 @@ CHANGES = {
 
 
 @pytest.mark.parametrize("change", CHANGES)
-@pytest.mark.soak(ci_step=4)
 async def test_no_change_strands_the_messages_of_an_inbox(group: Group, change: str) -> None:
     _, other = await group.start_both()
     await group.stop("a")
@@ -615,7 +613,6 @@ async def until_settled(node: Node) -> None:
     await until(lambda: not node.bus.parts[Inboxes].ledger.waiting.total())
 
 
-@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize("fault", ["purge", "delete"])
 async def test_a_lost_inbox_is_a_problem_until_it_is_acknowledged(group: Group, fault: str) -> None:
     """The stores are encrypted, and the accepting node is down during the loss. A later message is not counted."""
@@ -671,7 +668,6 @@ async def test_an_inbox_that_was_emptied_while_its_sender_was_down_is_no_loss(
 
 
 @pytest.mark.parametrize("is_upgraded", [True, False])
-@pytest.mark.soak(ci_step=2)
 async def test_a_stored_message_replaces_its_ticket_only_at_a_home_that_was_upgraded_since(
     group: Group, is_upgraded: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -719,7 +715,6 @@ async def test_a_waiting_message_has_a_status_fills_the_backlog_and_keeps_an_era
 
 
 @pytest.mark.parametrize("cause", ["order unknown", "no route"])
-@pytest.mark.soak(ci_step=2)
 async def test_a_held_message_has_the_id_that_its_sender_got(group: Group, cause: str) -> None:
     home, other = await group.start_both()
     await home.bus.drain()

@@ -54,7 +54,6 @@ async def overtaken(folder: Path, method: str, route: str) -> AsyncIterator[tupl
         yield home, erp, held["id"]
 
 
-@pytest.mark.soak(ci_step=3)
 @pytest.mark.parametrize(
     ("command", "route"),
     [

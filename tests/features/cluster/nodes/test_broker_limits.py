@@ -85,7 +85,6 @@ async def test_a_deleted_control_queue_is_created_again(broker: Rabbit, tmp_path
         await until(lambda: control.connected and control._queue != queue)
 
 
-@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize("field", ["header", "once"])
 async def test_large_headers_and_keys_make_no_frame_that_rabbitmq_4_refuses(
     broker: Rabbit, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, field: str

@@ -115,7 +115,6 @@ async def test_a_window_of_waiting_deliveries_blocks_no_lookup(proxy: Proxy, nam
 
 @pytest.mark.parametrize("keys", [[ORDERED], ["", ORDERED]], ids=["target", "route"])
 @pytest.mark.parametrize("has_homes", [False, True])
-@pytest.mark.soak(ci_step=3)
 async def test_only_without_homes_an_old_frame_can_follow_its_successor(
     has_homes: bool, keys: list[str], name: str, broker: Rabbit, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

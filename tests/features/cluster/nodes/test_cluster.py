@@ -138,7 +138,6 @@ async def test_the_keys_of_a_target_are_dealt_to_partitions_with_one_consumer_ea
 
 @pytest.mark.parametrize("order", ["", 'order_by = "{{body.k}}"'])
 @pytest.mark.parametrize("count", [200, pytest.param(1000, marks=pytest.mark.soak)])
-@pytest.mark.soak(ci_step=2)
 async def test_a_node_that_stops_leaves_nothing_half_done_to_the_others(
     order: str, count: int, broker: Rabbit, tmp_path: Path
 ) -> None:
@@ -182,7 +181,6 @@ async def test_a_second_node_with_a_copy_of_the_store_does_not_start_r29(
 
 
 @pytest.mark.parametrize("limit", ['limit = "500/s"', "concurrency = 4"])
-@pytest.mark.soak(ci_step=2)
 async def test_a_target_with_a_limit_or_a_breaker_is_delivered_by_one_node_at_a_time_r27(
     limit: str, broker: Rabbit, tmp_path: Path
 ) -> None:

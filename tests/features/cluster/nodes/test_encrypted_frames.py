@@ -104,7 +104,6 @@ def problem(one: Node) -> str:
     ],
     ids=["the same key", "the other node has rotated", "this node has rotated", "this node has no key yet"],
 )
-@pytest.mark.soak(ci_step=4)
 async def test_deliveries_and_their_outcomes_pass_between_nodes(
     cluster: Cluster, frames: list[bytes], tmp_path: Path, first: list[str], second: list[str]
 ) -> None:

@@ -118,7 +118,6 @@ async def test_a_home_stays_through_restarts_an_outage_and_an_empty_broker(group
 
 
 @pytest.mark.parametrize("way", ["apply", "forget"])
-@pytest.mark.soak(ci_step=2)
 async def test_a_home_that_returns_with_its_old_files_overwrites_no_newer_value(group: Group, way: str) -> None:
     old = prices("a" if way == "apply" else "")
     a, b = await group.start_both(old)
@@ -184,7 +183,6 @@ async def test_routes_with_different_homes_are_joined_only_when_node_chooses(gro
     await until(lambda: home(a, "orders") == home(b, "orders") == "a")
 
 
-@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize("in_parts", [False, True])
 async def test_a_home_knows_the_once_keys_that_another_node_accepted_before(group: Group, in_parts: bool) -> None:
     once = 'once = "{{body.id}}"'

@@ -182,7 +182,6 @@ async def check_sent_again(node: Node, first_ids: set[str]) -> None:
 
 
 @pytest.mark.parametrize("group_is", ["three nodes", "decided by an older node", "one node without its broker"])
-@pytest.mark.soak(ci_step=3)
 async def test_messages_of_a_forgotten_node_can_be_sent_again_r27(
     group_is: str, broker: Rabbit, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

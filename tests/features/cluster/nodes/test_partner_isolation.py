@@ -77,7 +77,6 @@ async def deliver_for_bolt(nodes: list[Node]) -> None:
 
 @pytest.mark.parametrize("status", ["401", "503"])
 @pytest.mark.parametrize("text", [OWN_TARGETS, MANY_HOSTS], ids=["rows", "hosts"])
-@pytest.mark.soak(ci_step=3)
 async def test_a_refused_login_or_an_outage_stops_no_other(
     broker: Rabbit, tmp_path: Path, text: str, status: str
 ) -> None:

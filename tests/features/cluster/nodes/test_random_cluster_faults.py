@@ -46,7 +46,6 @@ def no_connections(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("order", ["", 'order_by = "{{body.k}}"\npartitions = 2'], ids=["any order", "order"])
-@pytest.mark.soak(ci_step=2)
 async def test_two_nodes_lose_nothing_and_keep_the_order_on_a_faulty_broker(
     order: str, seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -198,7 +197,6 @@ def _refused(*_: Any) -> asyncio.Future[Any]:
 
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("stuck", ["", "block", "skip", "park-key"])
-@pytest.mark.soak(ci_step=3)
 async def test_nothing_is_lost_when_nodes_die_and_a_target_refuses(
     stuck: str, seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -290,7 +288,6 @@ async def test_nothing_is_lost_when_target_and_broker_change_with_each_start(
 
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("order", ["any order", "order"])
-@pytest.mark.soak(ci_step=2)
 async def test_nothing_is_lost_when_a_running_group_changes_its_queues(
     order: str, seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -344,7 +341,6 @@ def led_to(target: str, kind: str) -> str:
 
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("kind", ["", 'order_by = "{{body.k}}"\npartitions = 2'], ids=["any order", "order"])
-@pytest.mark.soak(ci_step=2)
 async def test_nothing_is_lost_when_a_running_group_adds_and_removes_targets_r11(
     kind: str, seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -431,7 +427,6 @@ MEMBERS = (
 )
 
 
-@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize(
     ("text", "kind"), [(PARKS, ""), (MEMBERS, 'order_by = "{{body.k}}"\npartitions = 2')], ids=["parks", "any of"]
@@ -497,7 +492,6 @@ async def test_a_delivery_that_may_have_arrived_is_repeated_only_by_an_operator_
 
 
 @pytest.mark.parametrize("text", [PARKS, MEMBERS], ids=["parks", "any of"])
-@pytest.mark.soak(ci_step=2)
 async def test_nodes_that_are_stopped_and_started_park_nothing_r16(
     text: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

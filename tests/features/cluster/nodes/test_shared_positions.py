@@ -226,7 +226,6 @@ def ring_up(shop: Shop, monkeypatch: pytest.MonkeyPatch, request: pytest.Fixture
     ],
 )
 @pytest.mark.slow
-@pytest.mark.soak(ci_step=4)
 async def test_after_a_missed_position_only_the_same_message_has_the_same_id(
     declared: Any, first: bytes, second: bytes, is_same: bool, shop: Shop, cluster: Cluster, monkeypatch: Any
 ) -> None:
@@ -264,7 +263,6 @@ async def test_the_counters_of_a_source_on_every_node_give_different_ids(shop: S
     ("declared", "count"),
     [({"rereads": lambda options: False}, 2), ({}, 2), ({"rereads": lambda options: True}, 1)],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_a_home_keeps_the_counters_of_its_nodes_apart(
     declared: Any, count: int, broker: Rabbit, tmp_path: Path, monkeypatch: Any
 ) -> None:

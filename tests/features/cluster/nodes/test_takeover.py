@@ -87,7 +87,6 @@ async def _figure(running_bus: BusProcess, name: str) -> int:
     return sum(item[name] for item in status["targets"])
 
 
-@pytest.mark.soak(ci_step=4)
 @pytest.mark.parametrize("text", [PARKS, MEMBERS])
 @pytest.mark.parametrize("dies", ["a", "b"])
 async def test_the_deliveries_that_a_dead_node_had_under_way_are_parked_and_all_others_arrive_once_r16(

@@ -62,7 +62,6 @@ async def reconnect(one: Node, way: Proxy) -> None:
 
 
 @pytest.mark.parametrize("runs_without_broker", [False, True])
-@pytest.mark.soak(ci_step=2)
 async def test_an_old_snapshot_ends_once_and_then_starts_paused(
     runs_without_broker: bool, broker: Rabbit, tmp_path: Path, group: str
 ) -> None:
@@ -119,7 +118,6 @@ async def test_a_node_that_wakes_beside_its_standby_ends_and_the_standby_goes_on
 
 
 @pytest.mark.parametrize("arrives", [False, True], ids=["the mark is not published", "the confirm is lost"])
-@pytest.mark.soak(ci_step=2)
 async def test_a_mark_without_a_confirm_raises_no_alarm_and_its_number_stays(
     arrives: bool, broker: Rabbit, tmp_path: Path, group: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -92,7 +92,6 @@ async def test_a_pattern_with_three_hashes_is_bound_with_fewer_and_gets_its_topi
 
 
 @pytest.mark.parametrize("deleted", ["queue", "exchange"])
-@pytest.mark.soak(ci_step=2)
 async def test_a_subscription_goes_on_after_its_queue_or_its_exchange_was_deleted(
     broker: Rabbit, shop: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, deleted: str
 ) -> None:

@@ -203,7 +203,6 @@ async def _all(queue):  # type: ignore[no-untyped-def]
 
 
 @pytest.mark.parametrize("stall_s", [0, 2])
-@pytest.mark.soak(ci_step=2)
 async def test_a_delivery_that_was_never_sent_has_no_unknown_outcome(tmp_path: Path, stall_s: float) -> None:
     """Many deliveries wait for one connection that nobody answers. After a stall of the process the target's timeout
     is over together with that of connecting."""

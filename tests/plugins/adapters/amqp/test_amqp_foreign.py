@@ -105,7 +105,6 @@ async def test_a_header_that_the_broker_has_made_larger_than_a_frame_holds_up_no
         assert doubles["erp"].bodies == [b"long", b"next"]
 
 
-@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize("size", [300_000, 16 << 20])
 async def test_a_body_of_many_frames_arrives_whole(broker: Rabbit, queue: str, tmp_path: Path, size: int) -> None:
     await publish(broker, queue, aio_pika.Message(b"x" * size), aio_pika.Message(b"next"))
@@ -114,7 +113,6 @@ async def test_a_body_of_many_frames_arrives_whole(broker: Rabbit, queue: str, t
         assert sorted(map(len, doubles["erp"].bodies)) == [4, size]
 
 
-@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize(("header_size", "body_size"), [(140_000, 1), (1, (128 << 20) + 1)])
 async def test_a_delivery_that_is_too_large_is_one_dead_letter(
     broker: Rabbit, queue: str, tmp_path: Path, header_size: int, body_size: int

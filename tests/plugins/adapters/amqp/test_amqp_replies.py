@@ -108,7 +108,6 @@ async def test_a_reply_that_the_broker_refuses_is_logged_and_holds_up_no_other(b
 
 
 @pytest.mark.parametrize("alarm", ["disk", "memory"])
-@pytest.mark.soak(ci_step=2)
 async def test_during_an_alarm_replies_wait_on_one_connection_and_a_start_takes_no_request(
     broker, queue, tmp_path, monkeypatch, alarm
 ):

@@ -147,7 +147,6 @@ def test_start_has_the_words_of_kafka():
 
 @pytest.mark.slow
 @pytest.mark.parametrize("more", ["", ', keep = "undelivered"', ", prefetch = 1"])
-@pytest.mark.soak(ci_step=3)
 async def test_messages_that_come_while_the_bus_is_stopped_arrive_once(broker, tmp_path, more):
     async with stream_at(broker) as stream:
         await stream.publish("old")
@@ -231,7 +230,6 @@ async def test_an_invalid_message_is_quarantined_because_a_stream_takes_no_rejec
 
 @pytest.mark.slow
 @pytest.mark.parametrize("bodies", [["1"], ["a", "b", "c", "d"], ["1", "2", "x"], ["1", "2x", "3"]])
-@pytest.mark.soak(ci_step=8)
 async def test_a_stream_that_was_made_again_is_read_from_its_first_message(broker, tmp_path, bodies):
     async with stream_at(broker) as stream:
         await stream.publish(1, 2, 3)
@@ -246,7 +244,6 @@ async def test_a_stream_that_was_made_again_is_read_from_its_first_message(broke
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("start", "expected"), [("2", "34"), ("earliest", "1234"), ("2020-01-01T00:00:00Z", "1234")])
-@pytest.mark.soak(ci_step=6)
 async def test_a_stream_without_its_tail_stops_until_an_operator_says_where_to_go_on(broker, tmp_path, start, expected):
     async with stream_at(broker) as stream:
         await stream.publish(1, 2, 3)

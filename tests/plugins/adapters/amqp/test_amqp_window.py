@@ -126,7 +126,6 @@ async def take(session, count):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
-@pytest.mark.soak(ci_step=2)
 async def test_small_messages_widen_the_window_and_come_once_in_their_order(broker, kind, monkeypatch):
     monkeypatch.setattr(window, "FIRST_PREFETCH", 10)
     monkeypatch.setattr(window, "MAX_PREFETCH", 50)

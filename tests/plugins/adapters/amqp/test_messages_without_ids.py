@@ -51,7 +51,6 @@ def test_the_label_has_everything_that_a_sender_sets_and_no_count_of_the_broker(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("workers", [1, 2])
-@pytest.mark.soak(ci_step=2)
 async def test_equal_readings_that_wait_for_room_at_a_stop_all_arrive(broker, tmp_path, workers):
     queue, route = await new_queue(broker)
     peer = Peer()
@@ -130,7 +129,6 @@ async def test_a_returned_message_is_held_after_the_number_of_workers_has_change
         pytest.param("homes = true", "", 'order_by = "all"', "done", id="a home"),
     ],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_a_node_holds_a_returned_message_only_if_another_node_may_have_it(
     broker, tmp_path, bus_keys, source_keys, target_keys, state
 ):

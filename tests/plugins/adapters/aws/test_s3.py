@@ -349,7 +349,6 @@ def test_options_that_cannot_work_are_refused_by_the_check(given: dict[str, Any]
 @pytest.mark.slow
 @pytest.mark.parametrize("megabytes", [1, 9])
 @pytest.mark.parametrize("page", [b"<html><body>Please log in</body></html>", b"", s3_error("InternalError", 200).body])
-@pytest.mark.soak(ci_step=5)
 async def test_a_success_that_names_no_object_confirms_nothing(page: bytes, megabytes: int) -> None:
     """A web server at the wrong port answers each request so, and S3 may send an error after its status 200."""
 

@@ -70,7 +70,6 @@ async def test_status_names_an_incomplete_file_until_somebody_moves_it(tmp_path:
     ],
 )
 @pytest.mark.slow
-@pytest.mark.soak(ci_step=5)
 async def test_a_file_of_appended_lines_has_one_byte_order_mark(tmp_path: Path, write: str, encoding: str) -> None:
     route = f"""name = "all.txt"
 append = true
@@ -90,7 +89,6 @@ to = ["out"]
 
 @pytest.mark.slow
 @pytest.mark.parametrize("more", ["", ", recursive = true", ', trigger = "NAME.ok"'])
-@pytest.mark.soak(ci_step=3)
 async def test_one_file_that_cannot_be_moved_holds_up_no_other(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, more: str
 ) -> None:
@@ -148,7 +146,6 @@ async def test_one_subfolder_that_cannot_be_written_holds_up_no_other(
         ('"*.dat", trigger = "STEM.ok"', "ORDERS.DAT"),
     ],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_a_file_is_read_whatever_its_capitals_and_its_unicode_form(tmp_path: Path, match: str, name: str) -> None:
     async with file_bus(tmp_path, CONFIG.replace('done"', f'done", match = {match}', 1)):
         (tmp_path / "drop" / name).write_text("x")

@@ -88,7 +88,6 @@ to = ["out"]
 
 @pytest.mark.parametrize("match", ["*.xml", "*"])
 @pytest.mark.slow
-@pytest.mark.soak(ci_step=2)
 async def test_several_routes_share_a_folder_and_each_file_is_taken_by_one_of_them(tmp_path: Path, match: str) -> None:
     """A file that one route has claimed and not moved yet is no leftover for the others."""
     names = [f"{number}.csv" for number in range(5)]

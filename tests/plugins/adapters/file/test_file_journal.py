@@ -213,7 +213,6 @@ THREE = [
 ]
 
 
-@pytest.mark.soak(ci_step=3)
 @pytest.mark.slow
 @pytest.mark.parametrize("is_moved", [False, True])
 @pytest.mark.parametrize("file", [NOTES, "all.jsonl"])

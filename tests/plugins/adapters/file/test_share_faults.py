@@ -43,7 +43,6 @@ def state(bus: Bus) -> str:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("fault", [errno.ESTALE, errno.EIO, errno.EACCES, errno.ETIMEDOUT])
-@pytest.mark.soak(ci_step=4)
 async def test_a_share_that_cannot_be_read_is_away_and_not_empty(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fault: int
 ) -> None:
@@ -90,7 +89,6 @@ async def test_a_share_that_is_no_longer_mounted_is_away_though_its_folder_is_th
 @pytest.mark.slow
 @pytest.mark.parametrize("call", ["rename", "unlink"])
 @pytest.mark.parametrize("fault", [errno.ENOENT, errno.EIO])
-@pytest.mark.soak(ci_step=3)
 async def test_a_change_that_succeeded_but_reported_failure_is_checked_before_it_is_repeated(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, call: str, fault: int
 ) -> None:

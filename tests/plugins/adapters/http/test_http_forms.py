@@ -103,7 +103,6 @@ async def test_a_form_is_refused_where_another_format_is_read(path: str, data: A
     ],
 )
 @pytest.mark.slow
-@pytest.mark.soak(ci_step=3)
 async def test_a_body_that_curl_labels_as_a_form_but_is_none_is_accepted(
     path: str, data: bytes, files: int, tmp_path: Path
 ) -> None:

@@ -141,7 +141,6 @@ async def test_the_validator_of_a_page_counts_only_for_that_page_and_only_after_
     ],
 )
 @pytest.mark.slow
-@pytest.mark.soak(ci_step=3)
 async def test_a_page_that_cannot_be_taken_is_reported_and_taken_when_it_can_be(
     output: bytes, reason: str, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -266,7 +266,6 @@ def in_rounds(last: Callable[[], web.Response]) -> Habit:
         lambda: rows([]),
     ],
 )
-@pytest.mark.soak(ci_step=5)
 async def test_a_page_without_a_list_ends_the_round_and_the_next_one_goes_on(
     last: Callable[[], web.Response], tmp_path: Path
 ) -> None:
@@ -432,7 +431,6 @@ async def test_a_state_that_goes_back_is_reported(tmp_path: Path, caplog: pytest
 
 
 @pytest.mark.parametrize("workers", ["1", "2"])
-@pytest.mark.soak(ci_step=2)
 async def test_an_operator_sees_and_resets_where_a_source_stands(workers: str, tmp_path: Path) -> None:
     def operate(bus: CommandBus) -> None:
         def position() -> str:

@@ -234,7 +234,6 @@ async def test_a_route_may_have_its_own_limit(running_bus: BusProcess) -> None:
     assert status == 413
 
 
-@pytest.mark.soak(ci_step=2)
 @pytest.mark.slow
 async def test_gzip_is_unpacked_within_the_limit() -> None:
     async with opened(max_body="1MB") as running_bus:

@@ -126,7 +126,6 @@ async def shop(tmp_path: Path) -> AsyncIterator[Shop]:
 
 
 @each_poll
-@pytest.mark.soak(ci_step=5)
 async def test_a_confirmed_quiet_time_stops_no_poll_and_repeats_no_item(shop: Shop, source: str) -> None:
     async with shop.running(source):
         await shop.poll(2)
@@ -137,7 +136,6 @@ async def test_a_confirmed_quiet_time_stops_no_poll_and_repeats_no_item(shop: Sh
 
 
 @each_poll
-@pytest.mark.soak(ci_step=5)
 async def test_the_items_behind_an_error_arrive_once_after_a_restart(shop: Shop, source: str) -> None:
     async with shop.running(source):
         await shop.poll()
@@ -245,7 +243,6 @@ async def test_a_poll_begins_again_for_as_long_as_a_later_page_is_unexpected(sho
 
 @pytest.mark.parametrize("errors", [1, 12])
 @pytest.mark.parametrize("source", [STATE.replace("item.n", "body.now"), POLLS["window without an end"]])
-@pytest.mark.soak(ci_step=3)
 async def test_no_error_on_a_later_counted_page_skips_an_item(shop: Shop, source: str, errors: int) -> None:
     shop.build_page = lambda query: {"data": Shop.build_page(shop, query).get("data", []), "now": len(shop.orders)}
     async with shop.running(source + COUNTED):

@@ -91,7 +91,6 @@ SINCE = 'a "b" \\ & <c>'
     ],
 )
 @pytest.mark.parametrize("paging", ['cursor = "body.next"', 'step = "items"\nfirst = 0'])
-@pytest.mark.soak(ci_step=3)
 async def test_each_page_of_a_post_has_the_first_state_and_its_cursor(tmp_path, body, place, media, read, paging):
     def habit(request):
         fields = read(request.body)

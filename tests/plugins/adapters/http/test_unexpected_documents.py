@@ -87,7 +87,6 @@ async def poll(bus: Harness, there: Peer, count: int) -> str:
     ],
     ids=["page", "after no content", "batch", "error", "enrich", "error that is read", "always pages", "ok"],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_an_unexpected_response_is_held(tmp_path, text, script, is_held):
     async with peer(*script) as there, run(tmp_path, text, there) as bus:
         await send(bus, len(script))
@@ -105,7 +104,6 @@ async def test_an_unexpected_response_is_held(tmp_path, text, script, is_held):
     ],
     ids=["POST", "PUT", "waived", "another doubt is waived", "enrich"],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_esb_holds_each_unexpected_response_also_after_a_restart(tmp_path, text, table, state):
     async with peer(GOOD, PAGE, PAGE) as there:
         async with run(tmp_path, text, there) as bus:
@@ -129,7 +127,6 @@ async def test_esb_holds_each_unexpected_response_also_after_a_restart(tmp_path,
     ],
     ids=["error", "null", "xml", "page", "always pages", "omitted", "no results", "waived"],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_an_unexpected_page_moves_no_position(tmp_path, items, good, other, health):
     async with peer(good, other, other, good) as there, run(tmp_path, POLLS + items + "\n", there) as bus:
         assert [await poll(bus, there, count) for count in (1, 2, 3, 4)] == ["up", health, health, "up"]

@@ -700,7 +700,6 @@ async def copies_with_login(kafka: Kafka, folder: Path, address: str, login: str
 
 
 @pytest.mark.parametrize("more", ["", ', mechanism = "SCRAM-SHA-256"', ', mechanism = "PLAIN"'])
-@pytest.mark.soak(ci_step=3)
 async def test_source_and_target_log_in_with_a_password_within_tls(kafka: Kafka, tmp_path: Path, more: str) -> None:
     (tmp_path / "password").write_text(PASSWORD)
     login = f'{LOGIN}{more}, tls = {{ ca = "{kafka.authority.cert}" }}'
@@ -739,7 +738,6 @@ async def test_source_and_target_log_in_with_a_token_of_oauth2(kafka: Kafka, tmp
 
 
 @pytest.mark.parametrize("login", [LOGIN, 'auth = "sso"'])
-@pytest.mark.soak(ci_step=2)
 async def test_a_refused_login_is_named_without_its_secret(kafka: Kafka, tmp_path: Path, login: str) -> None:
     (tmp_path / "password").write_text("wrong-word")
     topic, sections = await topic_with(kafka), SECRETS + '[auth.sso]\nbearer = "secret:kafka"\n'
@@ -892,7 +890,6 @@ async def test_a_node_commits_no_offset_while_a_part_of_its_record_waits_for_an_
 
 
 @pytest.mark.parametrize("order", ["", 'order_by = "none"'])
-@pytest.mark.soak(ci_step=2)
 async def test_workers_share_the_partitions_and_read_them_again_after_a_reset(
     kafka: Kafka, tmp_path: Path, order: str
 ) -> None:

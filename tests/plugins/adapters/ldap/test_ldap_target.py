@@ -77,7 +77,6 @@ async def test_an_entry_has_each_field_in_one_shape(slapd):
         ("(cn={body}*)", "an", ["ann"]), ("(objectGUID={body})", str(GUID).upper(), ["ann"]), ("(cn={body})", "\\", []),
     ],
 )  # fmt: skip
-@pytest.mark.soak(ci_step=5)
 async def test_a_value_in_the_filter_stays_text(slapd, query, name, found):
     assert [item["cn"] for item in await search(slapd, name, filter=query, attributes=["cn"])] == found
 
@@ -100,7 +99,6 @@ async def test_all_pages_are_read(slapd):
         ("bob", {"filter": "((cn={body})"}, "not valid"),
     ],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_a_part_of_a_result_is_not_passed_on(slapd, name, changes, reason):
     found = await search(slapd, name, **changes)
     assert found.startswith("quarantined") and reason in found

@@ -134,7 +134,6 @@ async def test_a_sender_outside_of_allow_is_refused() -> None:
         assert (await send(port, b"x")).startswith("421")
 
 
-@pytest.mark.soak(ci_step=3)
 @pytest.mark.parametrize("implicit", [False, True])
 @pytest.mark.parametrize("loop", [asyncio.new_event_loop, uvloop.new_event_loop], ids=["asyncio", "uvloop"])
 @pytest.mark.slow

@@ -28,7 +28,6 @@ async def publish(mosquitto: Mosquitto, topic: str, *bodies: bytes, **more: Any)
 
 
 @VERSIONS
-@pytest.mark.soak(ci_step=2)
 async def test_the_session_keeps_messages_while_esb_or_the_broker_is_away(
     mosquitto: Mosquitto, tmp_path: Path, version: str
 ) -> None:
@@ -48,7 +47,6 @@ async def test_the_session_keeps_messages_while_esb_or_the_broker_is_away(
         assert health(bus) == "up"
 
 
-@pytest.mark.soak(ci_step=2)
 @VERSIONS
 async def test_deliveries_wait_on_disk_while_the_broker_is_away(
     mosquitto: Mosquitto, tmp_path: Path, version: str
@@ -141,7 +139,6 @@ async def test_buses_share_a_shared_subscription(mosquitto: Mosquitto, tmp_path:
 
 
 @VERSIONS
-@pytest.mark.soak(ci_step=2)
 async def test_another_client_with_the_same_id_is_named(mosquitto: Mosquitto, tmp_path: Path, version: str) -> None:
     def displace() -> None:
         with mosquitto.client("esb", filters=["plant/#"]):
@@ -259,7 +256,6 @@ async def test_a_message_that_is_too_large_is_one_dead_letter(tmp_path: Path, ve
             assert await state(bus, sent[1]) == "dead"
 
 
-@pytest.mark.soak(ci_step=2)
 @pytest.mark.mosquitto
 @VERSIONS
 async def test_tls_with_a_client_certificate_and_a_login(tmp_path: Path, version: str) -> None:

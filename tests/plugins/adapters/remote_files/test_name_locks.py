@@ -43,7 +43,6 @@ async def test_uploads_with_different_names_are_renamed_at_the_same_time(tmp_pat
 
 
 @pytest.mark.parametrize("rename", [True, False])
-@pytest.mark.soak(ci_step=2)
 async def test_uploads_that_may_get_one_name_do_not_replace_each_other(tmp_path: Path, rename: bool) -> None:
     names = ["a.csv", "A.CSV", "a.csv.", "a.csv", "a-2.csv", "A-2.csv", "a-3.csv", "a-2-2.csv"] * 2
     deliveries = [delivery_of(name, b"%02d" % number, str(number)) for number, name in enumerate(names)]

@@ -99,7 +99,6 @@ SERVERS = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", SERVERS)
-@pytest.mark.soak(ci_step=3)
 async def test_a_file_is_read_to_its_end_whatever_the_server_reports(tmp_path: Path, kind: str) -> None:
     (tmp_path / "sub").mkdir()
     (tmp_path / "a").write_bytes(REPORT)
@@ -257,7 +256,6 @@ def test_a_file_that_is_open_elsewhere_is_a_problem_after_an_hour() -> None:
     ],
     ids=["cipher", "key exchange", "mac", "host key"],
 )
-@pytest.mark.soak(ci_step=4)
 async def test_old_algorithms_are_used_only_by_choice(tmp_path: Path, offer: dict[str, Any]) -> None:
     (tmp_path / "a").write_bytes(REPORT)
     async with sftp_server(tmp_path, **offer) as server:

@@ -77,7 +77,6 @@ def rows_of(db):
 
 @pytest.mark.parametrize("key", ["string(body.Sku)", ""], ids=["map", "as read"])
 @pytest.mark.parametrize("format", FORMATS)
-@pytest.mark.soak(ci_step=3)
 async def test_a_wrong_type_in_another_column_leaves_the_key_known(tmp_path, db, format, key):
     read, path, write = FORMATS[format]
     async with open_shop(tmp_path, db, read, path, key) as harness:

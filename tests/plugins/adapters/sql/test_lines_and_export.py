@@ -84,7 +84,6 @@ def order(number: str, *skus: str) -> dict[str, Any]:
     return {"number": number, "lines": [{"sku": sku} for sku in skus]}
 
 
-@pytest.mark.soak(ci_step=2)
 @on_all
 @pytest.mark.parametrize("key", [{}, {"key": ""}], ids=["foreign key", "primary key"])
 async def test_none_one_or_many_lines_get_the_id_of_their_head(db: Server, key: dict[str, str]) -> None:
@@ -96,7 +95,6 @@ async def test_none_one_or_many_lines_get_the_id_of_their_head(db: Server, key: 
     assert db.run(ALL_LINES) == ["A|x", "A|y", "B|NULL", "C|z", "D|NULL", "E|NULL", "F|w"]
 
 
-@pytest.mark.soak(ci_step=2)
 @on_all
 @pytest.mark.parametrize("action", ["CASCADE", "SET NULL"])
 async def test_new_lines_do_not_change_the_rows_that_refer_to_the_old(db: Server, action: str) -> None:
@@ -132,7 +130,6 @@ async def test_two_tables_of_lines_need_only_the_right_to_read_their_keys(db: Se
     assert db.run("SELECT note FROM items") == ["8"]
 
 
-@pytest.mark.soak(ci_step=2)
 @on_all
 @pytest.mark.parametrize("action", ["CASCADE", "SET NULL"])
 async def test_lines_are_refused_only_if_a_row_refers_to_them(db: Server, action: str) -> None:
@@ -182,7 +179,6 @@ async def test_a_refused_line_is_named_and_undoes_only_its_own_delivery(db: Serv
     assert db.run(ALL_LINES) == ["A|x", "D|y"]
 
 
-@pytest.mark.soak(ci_step=2)
 @on_all
 @pytest.mark.parametrize(
     "once", [{"id_column": "did"}, {"id_column": "id", "id_table": "ids"}], ids=["column", "table"]

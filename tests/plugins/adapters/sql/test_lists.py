@@ -120,7 +120,6 @@ async def open_shop(folder, db, keys, route=ROUTE, real=("db",), source='memory 
         yield Shop(harness, db)
 
 
-@pytest.mark.soak(ci_step=2)
 @EVERYWHERE
 @BOTH
 async def test_the_table_follows_each_list(tmp_path, db, keys):
@@ -133,7 +132,6 @@ async def test_the_table_follows_each_list(tmp_path, db, keys):
         assert db.run("SELECT count(note) FROM prices") == ["2" if keys == EQUAL else "0"]
 
 
-@pytest.mark.soak(ci_step=2)
 @EVERYWHERE
 @SCOPED
 async def test_a_list_replaces_only_its_own_days(tmp_path, db, keys):
@@ -182,7 +180,6 @@ async def test_the_first_of_two_bad_rows_is_named_though_the_list_is_read_ahead(
         assert (shop.rows(), named in (await shop.reasons("dead"))[0]) == ("", True)
 
 
-@pytest.mark.soak(ci_step=2)
 @EVERYWHERE
 @pytest.mark.parametrize(("bad", "kind"), [("Bx", "quarantine"), ("B-1", "dead")])
 async def test_the_row_of_a_held_key_stays(tmp_path, db, bad, kind):
@@ -239,7 +236,6 @@ async def test_a_short_list_deletes_nothing_until_an_operator_agrees(tmp_path, d
         assert (shop.rows(), await shop.reasons("parked")) == (rows, [])
 
 
-@pytest.mark.soak(ci_step=3)
 @BOTH
 @pytest.mark.parametrize("between", ["", '{ set = { "header.x" = "1" } }, '], ids=["streamed", "whole"])
 async def test_a_list_without_its_last_line_end_shrinks_the_table_only_by_agreement(tmp_path, db, keys, between):
@@ -267,7 +263,6 @@ async def test_a_list_without_its_last_line_end_shrinks_the_table_only_by_agreem
     ],
     ids=["trigger", "foot", "count", "return", "utf-16", "jsonl"],
 )
-@pytest.mark.soak(ci_step=5)
 async def test_a_list_that_shows_its_end_needs_no_agreement(tmp_path, db, read, source, body):
     db.run("INSERT INTO prices (sku, n) VALUES ('A', 5), ('B', 6)")
     (tmp_path / "in").mkdir()
@@ -322,7 +317,6 @@ async def test_a_short_day_keeps_its_exact_values_in_an_encrypted_store(tmp_path
     assert db.run("SELECT sku, note FROM prices WHERE day = 'mon'") == ["ä|1234567890123456789.10"]
 
 
-@pytest.mark.soak(ci_step=3)
 @SCOPED
 @pytest.mark.parametrize("is_split", [True, False])
 async def test_each_short_day_waits_alone_in_all_its_spellings(tmp_path, db, keys, is_split):
@@ -597,7 +591,6 @@ async def test_a_held_item_does_not_bring_back_an_old_list(tmp_path, db, keys, o
         assert "newer value" in json.dumps(response)
 
 
-@pytest.mark.soak(ci_step=3)
 @pytest.mark.parametrize(
     ("keys", "lists"),
     [(EQUAL, ["A1 B{} C1 B2"]), (EQUAL_BY_DAY, ["A1 B{} C1", "tue:B2"])],
@@ -652,7 +645,6 @@ async def test_a_replay_of_many_leaves_out_an_outdated_list_unless_the_operator_
     ("old", "new", "rows", "left"),
     [(REPLACE, EQUAL, "A5 B6", "A5 B6"), (EQUAL, REPLACE, "A5 Bx", "A1 B2 C3"), (REPLACE, "", "A5 B6", "A1 B2 C3")],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_a_waiting_list_loses_no_row_by_a_change_of_its_target(tmp_path, db, old, new, rows, left):
     async with open_shop(tmp_path, db, old) as shop:
         await shop.send("A1 B2 C3")
@@ -686,7 +678,6 @@ async def test_rows_that_go_elsewhere_or_are_dropped_are_not_in_the_list(tmp_pat
         assert (shop.rows(), await shop.account(uid)) == ("A4 D6", {"read": 3, "delivered": 2, "dropped": 1})
 
 
-@pytest.mark.soak(ci_step=2)
 @EVERYWHERE
 @BOTH
 async def test_a_message_with_rows_is_a_list_and_one_row_is_not(tmp_path, db, keys):
@@ -711,7 +702,6 @@ async def test_a_message_with_rows_waits_behind_the_list_of_a_split(tmp_path, db
 
 
 @BOTH
-@pytest.mark.soak(ci_step=2)
 async def test_of_two_lists_from_two_routes_the_later_stays(tmp_path, db, keys):
     async with open_shop(tmp_path, db, keys, f'{ROUTE}\n[route.s]\nfrom = {{ memory = "s" }}\n{ROUTE}') as shop:
         for route, first, count in (("r", 0, 2400), ("r", 300, 2000), ("s", 1000, 1400)):
@@ -755,7 +745,6 @@ LAYOUT = 'field = [{ name = "Day", width = 3 }, { name = "Sku", width = 1 }, { n
 
 @pytest.mark.parametrize("keys", [EQUAL, REPLACE], ids=["equal", "replace"])
 @pytest.mark.parametrize("form", ["csv", "xlsx", "fixed", "jsonl"])
-@pytest.mark.soak(ci_step=3)
 async def test_returned_rows_are_no_list(tmp_path, db, keys, form):
     head = b"Day,Sku,N\nmon,"
     raws = {"csv": (head + b"b,7\n", head + b"c,8\n"), "fixed": (b"monb7", b"monc8")}
@@ -773,7 +762,6 @@ async def test_returned_rows_are_no_list(tmp_path, db, keys, form):
         )
 
 
-@pytest.mark.soak(ci_step=2)
 @EVERYWHERE
 @pytest.mark.parametrize("action", ["CASCADE", "SET NULL"])
 async def test_replace_does_not_change_the_rows_that_refer_to_the_table(tmp_path, db, action):

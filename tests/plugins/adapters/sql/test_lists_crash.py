@@ -62,7 +62,6 @@ def has_ended(bus):
         return db.execute("SELECT DISTINCT state FROM message").fetchall() == [("done",)]
 
 
-@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize("key", ["", 'upsert = "line"'], ids=["replace", "equal"])
 @pytest.mark.parametrize(("rows", "is_killed"), [(3000, True), pytest.param(1_000_000, False, marks=pytest.mark.soak)])
 async def test_the_table_gets_the_new_list(tmp_path, key, rows, is_killed):

@@ -115,7 +115,6 @@ async def test_a_caller_gets_its_response_after_idle_connections_were_dropped(db
 
 
 @pytest.mark.parametrize("options", [{}, {"listen": "news"}])
-@pytest.mark.soak(ci_step=2)
 async def test_a_poll_follows_its_address_to_a_new_primary(postgresql, monkeypatch, options):
     monkeypatch.setattr(client_pool, "MAX_AGE_S", 0.3)
     monkeypatch.setattr("esb_plugins.adapters.sql.pooling.IDLE_TIMEOUT_S", 0.3)

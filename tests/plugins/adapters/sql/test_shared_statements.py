@@ -54,7 +54,6 @@ def create_tables(db: Server, id_type: str = "", number_type: str = "varchar(9)"
 
 
 @pytest.mark.parametrize("options", [{}, {"id_column": "did"}, {"upsert": "number"}, {"upsert": "id"}], ids=str)
-@pytest.mark.soak(ci_step=3)
 async def test_an_order_takes_far_less_than_a_round_trip(db: Server, options: dict[str, str]) -> None:
     has_ids = options == {"upsert": "id"}
     create_tables(db, "integer" if has_ids else "")
@@ -89,7 +88,6 @@ def random_order(chance: random.Random) -> dict[str, Any]:
     return order
 
 
-@pytest.mark.soak(ci_step=3)
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(1, 6))])
 @pytest.mark.parametrize("options", [{}, {"upsert": "number"}], ids=str)
 async def test_rows_and_refusals_equal_those_of_single_orders(db: Server, options: dict[str, str], seed: int) -> None:

@@ -157,7 +157,6 @@ async def test_a_slow_table_gets_each_row_once(db, way, monkeypatch):
 
 @on("sqlite")
 @pytest.mark.parametrize("keys", ["", 'id_column = "id"'])
-@pytest.mark.soak(ci_step=2)
 async def test_the_row_of_a_late_commit_is_sent_again(db, keys, monkeypatch, caplog):
     make_slow_table(db)
     caplog.set_level("INFO", attempts_log.name)
@@ -168,7 +167,6 @@ async def test_the_row_of_a_late_commit_is_sent_again(db, keys, monkeypatch, cap
     assert (distinct, count > ROWS, bool(cut_off), "D451" in caplog.text) == (ROWS, not keys, True, True)
 
 
-@pytest.mark.soak(ci_step=3)
 @on("postgresql", "mariadb")
 @pytest.mark.parametrize("keys", ["", 'id_column = "id"'])
 async def test_a_table_that_refers_to_itself_gets_the_parts_of_a_file_in_their_order(db, keys):
@@ -185,7 +183,6 @@ async def test_a_table_that_refers_to_itself_gets_the_parts_of_a_file_in_their_o
 
 @on("postgresql", "mariadb")
 @pytest.mark.parametrize("job", ['upsert = "n"', ""], ids=["upsert", "insert"])
-@pytest.mark.soak(ci_step=3)
 async def test_the_order_for_such_a_table_outlasts_an_outage_a_condition_and_a_bad_row(db, job):
     keys = f'{job}\norder_by = "all"\nwhen_stuck = "skip"'
     rows = [{"n": n, "above": n - 1 if n else None} for n in range(60)]
@@ -286,7 +283,6 @@ def let_first_transaction_run_out(monkeypatch):
     monkeypatch.setattr(RowTarget, "_bind_and_write", run_out)
 
 
-@pytest.mark.soak(ci_step=2)
 @on("sqlite")
 @pytest.mark.parametrize("way", ["batch", "size"])
 async def test_a_reload_between_two_transactions_repeats_no_row(db, way, monkeypatch):
@@ -302,7 +298,6 @@ async def test_a_reload_between_two_transactions_repeats_no_row(db, way, monkeyp
 
 @on("sqlite")
 @pytest.mark.parametrize("way", ["batch", "size"])
-@pytest.mark.soak(ci_step=2)
 async def test_a_stop_that_cuts_off_a_later_transaction_repeats_no_row(db, way, tmp_path, monkeypatch):
     make_slow_table(db)
     let_first_transaction_run_out(monkeypatch)

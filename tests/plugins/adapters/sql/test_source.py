@@ -639,7 +639,6 @@ async def test_a_row_that_leaves_a_query_and_returns_is_a_new_message(db: Server
     assert source.taken("state") == ["open", "open"]
 
 
-@pytest.mark.soak(ci_step=3)
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, 1, 2, 34])
 @pytest.mark.parametrize("growing", ["id", "at"])

@@ -546,7 +546,6 @@ async def test_sqlite_recognises_a_repeat_with_any_index(db: Server, rest: str, 
         assert [column.is_unique for column in sqlite_columns(file, "`T`")] == [False, is_unique]
 
 
-@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize("body", [[], {"n": 2}, {"n": 2, "added": 3}], ids=["no row", "row", "new column"])
 @on_servers
 async def test_no_delivery_fails_for_a_connection_that_ended_while_idle(db: Server, body: Any) -> None:
@@ -925,7 +924,6 @@ async def test_a_procedure_responds_with_its_first_result_unless_an_error_follow
     assert db.run("SELECT * FROM t; DROP PROCEDURE book") == ["d1|2.00"]
 
 
-@pytest.mark.soak(ci_step=7)
 @on_mariadb
 @pytest.mark.parametrize("month", ["01", "07"])
 @pytest.mark.parametrize("kind", ["timestamp", "datetime"])

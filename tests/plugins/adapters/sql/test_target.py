@@ -596,7 +596,6 @@ async def fill_pool(db: Server) -> None:
     await asyncio.gather(*(client.close() for client in clients))
 
 
-@pytest.mark.soak(ci_step=7)
 @on("session", "transaction")
 @pytest.mark.parametrize("how", [{"growing": "id"}, {"delete": True}], ids=["growing", "delete"])
 async def test_rows_pass_through_pgbouncer_and_leave_nothing_in_its_sessions(db: Server, how: Any) -> None:
@@ -681,7 +680,6 @@ async def pipelined(target, bodies):
     ],
     indirect=["db"],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_rows_that_are_written_together_give_the_table_that_single_rows_give(db, table, monkeypatch):
     monkeypatch.setattr(row_writers, "MIN_COPIED_ROWS", 2)
     rows = [{"n": n, "v": text, "other": n | 1} for n, text in enumerate([*ODD_TEXTS, "x", "a\0b", "long" * 9])]
@@ -735,7 +733,6 @@ async def test_each_of_many_ready_deliveries_keeps_its_own_outcome(db, options):
         ('statement = "INSERT INTO t VALUES (:n)"\nconcurrency = 64', False),
     ],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_deliveries_share_a_transaction_only_if_a_repeat_is_harmless_or_the_target_asks(db, keys, is_shared):
     db.run("CREATE TABLE t (n int PRIMARY KEY, id text)")
     config = f"""esb = 2

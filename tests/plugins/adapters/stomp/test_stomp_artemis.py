@@ -297,7 +297,6 @@ to = ["ask"]
     assert await other.rest_of(queue) == []
 
 
-@pytest.mark.soak(ci_step=2)
 @pytest.mark.parametrize("kind", ["queue", "topic"])
 async def test_a_held_message_that_fills_the_window_holds_up_nobody(bus, other, queue, kind):
     durable = f', subscription = "{queue}"' if kind == "topic" else ""

@@ -100,7 +100,6 @@ async def test_a_comma_of_thousands_is_held_only_with_found_semicolons(way: str)
         ([read(POINT, TYPES, "foot = 1"), SPLIT], "sku;kg\n" + "A;1\n" * 2000 + "rate;1,250\n", Result(held=1)),
     ],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_a_doubted_number_holds_its_row_or_its_file(steps: list[str], body: str, result: Result) -> None:
     assert await run([*steps, WRITE], body) == result
 
@@ -141,7 +140,6 @@ REPORT = f"{PAGE}A,Pin,1\n{PAGE}B,Nut,5\nPrinted on Monday,,\n"
         ("List\nsku,kg\nPins,\n", [TYPES, "skip_first = 1"], [b'{"sku":"Pins","kg":null}']),
     ],
 )
-@pytest.mark.soak(ci_step=5)
 async def test_a_release_sends_a_row_as_the_cure_says(body: str, options: list[str], sent: list[bytes]) -> None:
     async with open_harness(configure([read(POINT, TYPES), SPLIT, WRITE])) as harness:
         await harness.send("r", body)
@@ -180,7 +178,6 @@ FORMS = {
 
 
 @pytest.mark.parametrize("option", FORMS)
-@pytest.mark.soak(ci_step=3)
 async def test_a_found_form_that_is_sent_unchanged_is_held(option: str) -> None:
     body = FORMS[option]
     assert await run([read(TYPES)], body) == Result(held=1)
@@ -197,7 +194,6 @@ async def test_a_found_form_that_is_sent_unchanged_is_held(option: str) -> None:
         (SEMICOLON, FORMS[SEMICOLON], [SPLIT]),
     ],
 )
-@pytest.mark.soak(ci_step=3)
 async def test_a_release_names_the_options_of_a_found_form(options: str, body: bytes, steps: list[str]) -> None:
     async with open_harness(configure([read(TYPES), *steps])) as harness:
         await harness.send("r", body)

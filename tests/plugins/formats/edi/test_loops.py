@@ -220,7 +220,6 @@ def loops_by_pyx12(body: bytes, loop: str) -> list[str]:
     [("x12_valid.txt", "2300", "CLM"), ("x12_complex.txt", "2400", "LX"), ("x12_277CA_accepted.txt", "2000C", "HL[3=19]"),
      ("x271.txt", "2110C", "EB")],
 )  # fmt: skip
-@pytest.mark.soak(ci_step=4)
 def test_the_loops_are_those_of_the_guide(corpora: Path, name: str, loop: str, path: str) -> None:
     (file,) = corpora.glob(f"imsweb-x12/**/{name}")
     messages = read(file.read_bytes(), tolerate=("count", "reference", "end"))["messages"]

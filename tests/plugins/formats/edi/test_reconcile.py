@@ -203,7 +203,6 @@ async def test_each_answer_ends_one_wait_when_own_numbers_repeat() -> None:
         ([contrl("UCI+77+MILL+OTHER+7")], ["waiting"], 1),
     ],
 )
-@pytest.mark.soak(ci_step=5)
 async def test_a_contrl_is_matched_by_partners_and_reference(answers: list[str], left: list[str], dead: int) -> None:
     async with watching(do="[]", kind="edifact") as bus:
         await ship(bus, ORDERS)

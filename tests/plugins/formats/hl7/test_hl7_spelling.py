@@ -84,7 +84,6 @@ order_by = "all"
         '{ map = "fields" }',
     ],
 )
-@pytest.mark.soak(ci_step=2)
 async def test_a_map_and_a_copy_keep_the_bytes_of_a_field(steps: str) -> None:
     bodies = [report(field) for field in (*ESCAPES, *ENDS)]
     assert await sent(f"{READ}, {steps}, {WRITE}", *bodies) == bodies

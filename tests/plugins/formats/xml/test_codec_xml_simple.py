@@ -149,7 +149,6 @@ def test_no_changed_document_is_read_differently_or_passes_although_it_is_broken
     assert taken > 300
 
 
-@pytest.mark.soak(ci_step=4)
 @pytest.mark.parametrize("seed", range(4))
 @pytest.mark.slow
 def test_a_learned_pattern_gives_the_tree_of_the_parser_and_passes_no_broken_document(

@@ -21,7 +21,6 @@ PDF = "JVBE" * 2_600_000
 
 
 @pytest.mark.parametrize("written", ["{}", "<![CDATA[{}]]>"])
-@pytest.mark.soak(ci_step=2)
 def test_a_long_text_is_read_changed_and_split(written: str) -> None:
     body = f"<r><i><n>1</n><pdf>{written.format(PDF)}</pdf></i></r>".encode()
     decoded = CODEC.decode(body)
