@@ -1,12 +1,11 @@
 """A pytest plugin by which esb in the process of the tests starts its helper processes as forks, as a forked bus does.
 
-Their imports would cost more than the rest of a test."""
+Their imports would cost more than the rest of a test. The pid of such a process is that of a stand-in, so the planners,
+which tests stop by signals, are no forks."""
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterator
-from typing import Any
 
 import pytest
 from support import forked
@@ -20,9 +19,6 @@ class ForkedSys:
     @property
     def executable(self) -> str:
         return forked.python()
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(sys, name)
 
 
 @pytest.fixture(autouse=True, scope="module")

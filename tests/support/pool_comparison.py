@@ -18,7 +18,6 @@ from typing import Any
 import pytest
 import tomlkit
 from msgspec.structs import replace
-from support.forked_children import ForkedSys
 from support.small_configs import registry
 from support.text_differences import count_equal_start
 
@@ -153,7 +152,6 @@ async def open_with_pool(file: Path, processes: int, metrics: Metrics | None = N
         patch.setattr("esb.plugin.loop_budget.BUDGET_S", LOOP_BUDGET_S)
         if processes:
             patch.setenv(FORCE_VARIABLE, str(processes))
-            patch.setattr("esb.plugin.child_process.sys", ForkedSys())
         settings = HarnessSettings(data, clock)
         adapt = partial(settings.apply, doubles=doubles)
         config = adapt(load(file, registry()))
