@@ -185,10 +185,6 @@ class Rabbit:
     def count_consumers(self, queue: str) -> int:
         return int(self._compute(f"{_find_queue(queue)}, length(rabbit_amqqueue:consumers(Q))"))
 
-    def count_nodes(self) -> int:
-        """The running nodes of its cluster."""
-        return int(self._compute("length(rabbit_nodes:all_running())"))
-
     def has_binding(self, prefix: str, pattern: str) -> bool:
         """Whether a queue whose name begins with the prefix is bound by this pattern."""
         bindings = '{binding, _, Key, {resource, _, _, Name}, _} <- rabbit_binding:list(<<"/">>)'
@@ -299,24 +295,19 @@ def rabbit(folder: Path, config: str = "") -> Iterator[Rabbit]:
 
 @contextmanager
 def cluster(folder: Path, size: int = 3) -> Iterator[list[Rabbit]]:
-    """Some nodes on this machine that are one cluster. The others join the first when they start."""
+    """Some nodes on this machine that are one cluster."""
     epmd = free_port()
-    first = Rabbit(folder / "rabbit0", epmd=epmd)
-    nodes = [first, *(_make_member(folder / f"rabbit{number}", first) for number in range(1, size))]
+    nodes = [Rabbit(folder / f"rabbit{n}", f"esb{n}x{secrets.token_hex(3)}", epmd=epmd) for n in range(size)]
     try:
         for node in nodes:
-            node.start()
-        assert first.count_nodes() == size
+            node.launch()
+        for node in nodes:
+            node.ready()
+        for node in nodes[1:]:
+            node.ctl("stop_app")
+            node.ctl("join_cluster", nodes[0].node)
+            node.ctl("start_app")
         yield nodes
     finally:
         for node in nodes:
             node.close()
-
-
-def _make_member(folder: Path, first: Rabbit) -> Rabbit:
-    """RabbitMQ 4 accepts only a list of nodes that has its own name."""
-    name = f"esb{secrets.token_hex(4)}"
-    config = f"""cluster_formation.peer_discovery_backend = classic_config
-cluster_formation.classic_config.nodes.1 = {first.node}
-cluster_formation.classic_config.nodes.2 = {name}@localhost"""
-    return Rabbit(folder, name, epmd=first.epmd, config=config)
