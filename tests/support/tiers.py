@@ -95,10 +95,16 @@ def choose_cases_for_ci(cases: list[pytest.Item]) -> list[pytest.Item]:
     return [*in_tiers(cases, ["quick"]), *first_by_servers.values()]
 
 
+def has_own_choice(config: pytest.Config) -> bool:
+    """A run of a named folder, file or page, or of the last failures, has all their cases."""
+    has_paths = config.args_source is config.ArgsSource.ARGS
+    repeats_failures = config.getoption("--last-failed", False) and config.cache.get("cache/lastfailed", {})
+    return bool(has_paths or config.getoption("--page", None) or repeats_failures)
+
+
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    has_paths = config.args_source is config.ArgsSource.ARGS
-    if not has_paths and not config.getoption("--page", None):  # a named folder, file or page has all its cases
+    if not has_own_choice(config):
         mark_repeats(items)
     config.stash[COLLECTED] = list(items)
     tiers = config.getoption("--tier") or TIERS.keys() - {"soak"}

@@ -139,6 +139,16 @@ def test_ci_has_the_first_variants_all_lists_and_samples_and_soak_has_the_others
     assert collect("test_sample.py") == "abcdefghi123456789klmn"
 
 
+@pytest.mark.slow
+def test_a_run_of_the_last_failures_has_them_all(tmp_path: Path) -> None:
+    marks = "@pytest.mark.slow\n@pytest.mark.parametrize('case', range(9))"
+    (tmp_path / "test_sample.py").write_text(f"import pytest\n{marks}\ndef test_list(case): assert case > 2")
+    environment = {"PATH": os.environ["PATH"], "PYTHONPATH": str(ROOT / "tests"), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    command = [sys.executable, "-m", "pytest", "-p", "support.tiers", "-q", "--last-failed"]
+    for summary in ("3 failed, 6 passed in", "3 failed in"):
+        assert summary in subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True).stdout
+
+
 def test_a_server_is_recognised_in_a_shell_line_and_behind_a_wrapper() -> None:
     assert servers_in("esb status && curl -s localhost") == {"curl"}
     assert servers_in(["setpriv", "--reuid=mysql", Path("/usr/sbin/mariadbd")]) == {"mariadb"}
