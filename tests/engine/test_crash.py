@@ -79,6 +79,6 @@ async def test_acknowledged_messages_reach_every_target_through_many_kills(tmp_p
 @pytest.mark.timeout(600)
 @pytest.mark.slow
 async def test_the_harness_catches_a_build_that_acknowledges_before_the_commit(tmp_path: Path) -> None:
-    run = CrashRun(tmp_path, kills=2, command=[sys.executable, "-c", SABOTAGE], patience=3)
+    run = CrashRun(tmp_path, kills=2, command=[sys.executable, "-c", SABOTAGE], patience=6)
     verdict = await run.run(lambda: len(run.tally.acknowledged) > 50)
-    assert len(verdict.lost) > 0
+    assert verdict.lost & verdict.tally.acknowledged
