@@ -85,6 +85,7 @@ ALL_ROUTES = [pytest.param(f"{title};", False, marks=WHOLE) for title, *_ in val
 
 
 @pytest.mark.parametrize(("title", "is_sample"), [*SAMPLE_ROUTES, *ALL_ROUTES])
+@pytest.mark.soak(ci_step=1)
 async def test_routes_have_the_same_results(title: str, is_sample: bool, tmp_path) -> None:
     chosen = (series for series in value_trials.list_series() if series.trials[0].title.startswith(title))
     if is_sample:

@@ -160,6 +160,7 @@ async def test_an_apply_pauses_the_routes_that_its_plan_names(tmp_path: Path, ch
 @pytest.mark.parametrize(
     "change", [pytest.param(name, marks=[] if name in IN_CI_AT_A_START else [pytest.mark.soak]) for name in CHANGES]
 )
+@pytest.mark.soak(ci_step=1)
 async def test_a_start_pauses_the_same_routes_and_only_once(tmp_path: Path, change: str) -> None:
     before, after, expected = CHANGES[change]
     async with start(tmp_path, whole(before)) as harness:

@@ -170,6 +170,7 @@ async def test_the_outages_of_a_partner_leave_nothing_in_an_adapter_that_stays_o
 @pytest.mark.parametrize("count", [1, pytest.param(SOAK_ROUNDS, marks=pytest.mark.soak)])
 @pytest.mark.parametrize(("kind", "name"), [(kind, name) for kind, names in WITHOUT_PARTNER.items() for name in names])
 @on_fast_loop
+@pytest.mark.soak(ci_step=1)
 async def test_an_adapter_without_a_partner_leaves_nothing(kind: str, name: str, count: int, tmp_path: Path) -> None:
     example = Example(REGISTRY.components[kind, name])
     for member in example.options.get("any_of", ()):

@@ -254,4 +254,3 @@ class Export(Job):
 
 
 JOBS = (ReplaceDays, KeepEqual, HeadAndLines, ReplaceAll, Export)
-"""In this order the sample of CI has each page and each database."""
