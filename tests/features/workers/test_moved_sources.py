@@ -40,6 +40,9 @@ async def test_each_row_arrives_once_under_its_own_id(
         branches.sell(names)
         await until(lambda: set(arrived()) == set(branches.sold))
 
+    async def shows_last_row() -> bool:
+        return "id = 6" in (await typed(tmp_path, "sources"))[1]
+
     async with peer.serving():
         write_routes(branches, peer, "ab")
         branches.sell("bbbb")
@@ -54,10 +57,12 @@ async def test_each_row_arrives_once_under_its_own_id(
             write_routes(branches, peer, "b")
             assert (await typed(tmp_path, "apply", "--yes"))[0] == 0
             await sell("b")
+            # One worker may deliver the row before the other has saved the position of the source.
+            await until(shows_last_row)
             await asyncio.to_thread(bus.stop)
     assert arrived() == sorted(branches.sold)
     assert len(peer.taken) == len(branches.sold)
-    assert "id = 6" in (await typed(tmp_path, "sources"))[1]
+    assert await shows_last_row()
     assert "sales.1" in (await typed(tmp_path, "sources", "reset", "sales", "--set", "id=2"))[1]
 
 
