@@ -95,11 +95,14 @@ def choose_cases_for_ci(cases: list[pytest.Item]) -> list[pytest.Item]:
     return [*in_tiers(cases, ["quick"]), *first_by_servers.values()]
 
 
+def repeats_failures(config: pytest.Config) -> bool:
+    return bool(config.getoption("--last-failed", False) and config.cache.get("cache/lastfailed", {}))
+
+
 def has_own_choice(config: pytest.Config) -> bool:
     """A run of a named folder, file or page, or of the last failures, has all their cases."""
     has_paths = config.args_source is config.ArgsSource.ARGS
-    repeats_failures = config.getoption("--last-failed", False) and config.cache.get("cache/lastfailed", {})
-    return bool(has_paths or config.getoption("--page", None) or repeats_failures)
+    return bool(has_paths or config.getoption("--page", None) or repeats_failures(config))
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -108,6 +111,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         mark_repeats(items)
     config.stash[COLLECTED] = list(items)
     tiers = config.getoption("--tier") or TIERS.keys() - {"soak"}
+    if "soak" in tiers and repeats_failures(config):
+        tiers = TIERS.keys()  # without `mark_repeats`, most cases of the soak are in other tiers
     config.hook.pytest_deselected(items=in_tiers(items, TIERS.keys() - tiers))
     items[:] = in_tiers(items, tiers)
 

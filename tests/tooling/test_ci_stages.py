@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+from support.nested_pytest import ENVIRONMENT
 from support.paths import ROOT
 
 SCRIPT = f"""
@@ -41,9 +41,8 @@ def run_ci(folder: Path, faults: str, *options: str) -> tuple[int, str, set[str]
     files = {"Makefile": MAKEFILE, "test_it.py": TESTS, "ran": "", **{f"{name}.fault": "" for name in faults.split()}}
     for name, text in files.items():
         (folder / name).write_text(text)
-    environment = {"PATH": os.environ["PATH"], "PYTHONPATH": str(ROOT / "tests"), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     command = ["env", "--default-signal=INT", "bash", "-c", SCRIPT, "run", *options]
-    run = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, process_group=0)
+    run = subprocess.run(command, cwd=folder, env=ENVIRONMENT, capture_output=True, text=True, process_group=0)
     return run.returncode, run.stdout.partition("==== failures")[2], set((folder / "ran").read_text().split())
 
 

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
-import sys
 from pathlib import Path
 
 import pytest
+from support.nested_pytest import run_pytest
 from support.parallel import Job, choose_job
 from support.paths import ROOT
 
@@ -38,9 +37,7 @@ def test_after_the_death():
 def run_in_processes(folder: Path, count: int, **files: str) -> subprocess.CompletedProcess[str]:
     for name, text in files.items():
         (folder / f"{name}.py").write_text(text)
-    environment = {"PATH": os.environ["PATH"], "PYTHONPATH": str(ROOT / "tests"), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
-    command = [sys.executable, "-m", "pytest", "-p", "support.parallel", f"--processes={count}", "--basetemp=tmp"]
-    return subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True)
+    return run_pytest(folder, "-p", "support.parallel", f"--processes={count}", "--basetemp=tmp")
 
 
 @pytest.mark.slow

@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import os
 import re
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
-from support.paths import ROOT
+from support.nested_pytest import run_pytest
 
 SAMPLE = """
 import os
@@ -39,10 +36,8 @@ def test_killed():
 
 def run_tests(folder: Path, *options: str) -> tuple[int, list[str]]:
     """The exit code, and the tests that have passed."""
-    environment = {"PATH": os.environ["PATH"], "PYTHONPATH": str(ROOT / "tests"), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     plugins = ["-p", "support.parallel", "-p", "support.resume"]
-    command = [sys.executable, "-m", "pytest", *plugins, "-rA", "--passed=soak/passed", *options]
-    done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True)
+    done = run_pytest(folder, *plugins, "-rA", "--passed=soak/passed", *options)
     return done.returncode, re.findall(r"PASSED .*::test_(\w+)", done.stdout)
 
 

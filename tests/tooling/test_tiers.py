@@ -10,6 +10,7 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
+from support.nested_pytest import run_pytest
 from support.paths import ROOT
 from support.servers.catalog import SERVERS
 from support.tiers import COLLECTED, in_tiers, servers_in
@@ -89,9 +90,7 @@ def test_ci_checks_then_runs_the_quick_tier_then_the_rest() -> None:
 @pytest.mark.parametrize(("option", "missing"), [("-q", "1 skipped"), ("--require-servers", "1 error")])
 def test_a_server_needs_its_mark_and_a_missing_one_names_its_package(option: str, missing: str, tmp_path: Path) -> None:
     (tmp_path / "test_sample.py").write_text(SAMPLE)
-    environment = {"PATH": os.environ["PATH"], "PYTHONPATH": str(ROOT / "tests"), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
-    command = [sys.executable, "-m", "pytest", "-p", "support.tiers", "-rA", option]
-    output = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True).stdout
+    output = run_pytest(tmp_path, "-p", "support.tiers", "-rA", option).stdout
     assert "PASSED test_sample.py::test_marked_by_its_fixture" in output
     assert "FAILED test_sample.py::test_unmarked" in output
     assert "this test starts postgres" in output
@@ -121,21 +120,23 @@ def test_list(case): pass
 @mark.soak(ci_step=3)
 @mark.parametrize("case", [param("j", marks=mark.soak), *"klmn"])
 def test_sample(case): pass
+
+@mark.soak
+@mark.parametrize("case", "op")
+def test_long(case): pass
 """
 
 
 @pytest.mark.slow
 def test_ci_has_the_first_variants_all_lists_and_samples_and_soak_has_the_others(tmp_path: Path) -> None:
     (tmp_path / "test_sample.py").write_text(CASES)
-    environment = {"PATH": os.environ["PATH"], "PYTHONPATH": str(ROOT / "tests"), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
 
     def collect(*arguments: str) -> str:
-        command = [sys.executable, "-m", "pytest", "-p", "support.tiers", "-q", "--collect-only", *arguments]
-        output = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True).stdout
+        output = run_pytest(tmp_path, "-p", "support.tiers", "-q", "--collect-only", *arguments).stdout
         return "".join(re.findall(r"::.*\[(\w)\]", output))
 
     assert collect() == "abcfgh123456789kn"
-    assert collect("--tier=soak") == "deijlm"
+    assert collect("--tier=soak") == "deijlmop"
     assert collect("test_sample.py") == "abcdefghi123456789klmn"
 
 
@@ -143,10 +144,16 @@ def test_ci_has_the_first_variants_all_lists_and_samples_and_soak_has_the_others
 def test_a_run_of_the_last_failures_has_them_all(tmp_path: Path) -> None:
     marks = "@pytest.mark.slow\n@pytest.mark.parametrize('case', range(9))"
     (tmp_path / "test_sample.py").write_text(f"import pytest\n{marks}\ndef test_list(case): assert case > 2")
-    environment = {"PATH": os.environ["PATH"], "PYTHONPATH": str(ROOT / "tests"), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
-    command = [sys.executable, "-m", "pytest", "-p", "support.tiers", "-q", "--last-failed"]
     for summary in ("3 failed, 6 passed in", "3 failed in"):
-        assert summary in subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True).stdout
+        assert summary in run_pytest(tmp_path, "-p", "support.tiers", "-q", "--last-failed").stdout
+
+
+@pytest.mark.slow
+def test_a_run_of_the_last_failures_of_the_soak_has_its_variants(tmp_path: Path) -> None:
+    marks = "@pytest.mark.slow\n@pytest.mark.parametrize('case', range(3))"
+    (tmp_path / "test_sample.py").write_text(f"import pytest\n{marks}\ndef test_variants(case): assert case < 2")
+    for summary in ("1 failed, 1 passed, 1 deselected in", "1 failed in"):
+        assert summary in run_pytest(tmp_path, "-p", "support.tiers", "-q", "--tier=soak", "--last-failed").stdout
 
 
 def test_a_server_is_recognised_in_a_shell_line_and_behind_a_wrapper() -> None:
