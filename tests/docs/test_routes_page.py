@@ -37,6 +37,7 @@ FOLDER = '[route.a]\nfrom = { file = "in" }\n'
 READ_XML = '{ read = "xml", arrays = ["Order.Line[*]"] }'
 BROKER = CONNECTIONS.partition("[connection.erp]")[0]
 WRITE = '{ write = "json" }'
+(ENCRYPT,) = re.findall(r"`(\{ pgp_encrypt.*?)`", PAGE.read_text())
 
 
 def list_rows(heading: str) -> list[list[str]]:
@@ -94,7 +95,6 @@ def list_fragments() -> Iterator[str]:
     to_route, from_route = re.findall(r"`((?:to|from) = .{2}\W?route.*?)`", PAGE.read_text())
     yield f"{FOLDER}{to_route}\n" + with_steps(*as_json).replace(FOLDER, f"[route.lines]\n{from_route}\n")
     yield GROUPING
-    yield with_steps(*re.findall(r"`(\{ pgp_encrypt.*?)`", PAGE.read_text()))
     yield with_steps(tables[0][0], *valid_rows, WRITE)
     yield f'{FOLDER}do = [{as_json[0]}]\n{SLIP}{folders("upload")}retry = "short"\n{RETRY}'
     yield with_steps(as_json[0], *enrich, WRITE) + f"[target.stock]\n{query}"
@@ -107,7 +107,12 @@ def list_fragments() -> Iterator[str]:
 
 
 @pytest.mark.parametrize(
-    "text", [README, PRICES, ORDERS, SHIPMENTS, REPORT, LOOKUP, *(FRAME + text for text in list_fragments())]
+    "text",
+    [
+        *(README, PRICES, ORDERS, SHIPMENTS, REPORT, LOOKUP),
+        *(FRAME + text for text in list_fragments()),
+        pytest.param(FRAME + with_steps(ENCRYPT), marks=pytest.mark.gnupg),
+    ],
 )
 def test_an_example_has_no_error_and_no_warning(text: str, tmp_path: Path) -> None:
     (tmp_path / "routes.toml").write_text(text + BROKER * ('connection = "mq"' in text and BROKER not in text))

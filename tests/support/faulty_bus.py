@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -189,6 +190,8 @@ async def under_load(port: int, senders: int, acknowledged: set[bytes]) -> Async
 @contextmanager
 def small_disk(place: Path, size: str) -> Iterator[None]:
     """A file system of its own in memory."""
+    if not shutil.which("mount"):
+        pytest.skip("needs the Debian package mount")
     place.mkdir(parents=True, exist_ok=True)
     made = subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={size}", "tmpfs", str(place)], capture_output=True)
     if made.returncode != 0:

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import subprocess
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
-from pathlib import Path
 from typing import Any
 
 import xmlsec
@@ -52,13 +50,6 @@ def multipart(root: bytes, **parts: bytes) -> tuple[bytes, str]:
 
 def include(name: str) -> str:
     return f'<Scan><x:Include xmlns:x="http://www.w3.org/2004/08/xop/include" href="cid:{name}"/></Scan>'
-
-
-def rsa_pair(folder: Path, name: str) -> Pair:
-    pair = Pair(folder / f"{name}.pem", folder / f"{name}.key")
-    made = ["-x509", "-newkey", "rsa:2048", "-nodes", "-subj", f"/CN={name}", "-keyout", pair.key, "-out", pair.cert]
-    subprocess.run(["openssl", "req", *made], check=True, capture_output=True)
-    return pair
 
 
 def signer(own: Pair, other: Pair | None = None) -> BinarySignature:

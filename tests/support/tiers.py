@@ -15,7 +15,7 @@ from support.servers.catalog import SERVERS
 
 TIERS = {
     "quick": "needs Python alone: `make test`. A test without the mark of another tier is in this one",
-    "slow": "needs Python alone, but starts processes or takes over an eighth of a second: `make test-slow`",
+    "slow": "needs no server, but starts processes or takes over an eighth of a second: `make test-slow`",
     "server": "needs a server or a system program: `make test-servers`. The mark of any server gives this one",
     "soak": "further cases of what CI tests: `make soak`. With `ci_step=3` on a function, each third case stays in CI",
 }

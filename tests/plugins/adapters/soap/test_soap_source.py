@@ -16,6 +16,7 @@ import pytest
 import requests
 import zeep
 from lxml import etree
+from support.certificates import rsa_pair
 from support.ports import free_port
 from support.soap_server import (
     FILES,
@@ -25,7 +26,6 @@ from support.soap_server import (
     fault,
     include,
     multipart,
-    rsa_pair,
     signed,
     signer,
     soap_server,

@@ -13,7 +13,7 @@ import pytest
 import zeep
 from esb_plugins.adapters.soap import TARGET
 from lxml import etree
-from support.certificates import Authority
+from support.certificates import Authority, rsa_pair
 from support.http_peer import answer, peer
 from support.plugin_context import FakeServices, make_context, options_of
 from support.soap_server import (
@@ -26,7 +26,6 @@ from support.soap_server import (
     fault,
     include,
     multipart,
-    rsa_pair,
     signed,
     signer,
     soap_server,
