@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
+import socket
 from collections.abc import Iterator
 from typing import Any
 
@@ -111,6 +112,29 @@ async def test_a_mail_at_which_the_connection_ends_holds_up_nothing(imap_server:
         await until(lambda: len(accept.taken) == 2)
     assert [item.body for item in accept.taken] == [b"2", b"4"]
     assert context.services.healths[1][2].endswith("(mail 1)")
+
+
+def test_a_mailbox_that_is_closed_while_it_connects_leaves_no_socket(imap_server: Dovecot, monkeypatch: Any) -> None:
+    mailbox = Mailbox(*prepared(imap_server, imap_server.new_user()))
+    sockets = []
+
+    def connect_late(*arguments: Any) -> socket.socket:
+        mailbox.interrupt()
+        mailbox.close()
+        sockets.append(connect(*arguments))
+        return sockets[0]
+
+    def duplicate(wire: socket.socket) -> socket.socket:
+        sockets.append(dup(wire))
+        return sockets[-1]
+
+    connect = socket.create_connection
+    dup = socket.socket.dup
+    monkeypatch.setattr(socket, "create_connection", connect_late)
+    monkeypatch.setattr(socket.socket, "dup", duplicate)
+    with pytest.raises(Unavailable):
+        mailbox.open()
+    assert [wire.fileno() for wire in sockets] == [-1, -1]
 
 
 async def test_a_route_quarantines_one_attachment_and_delivers_the_other(
