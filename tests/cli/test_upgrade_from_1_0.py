@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 from support.command_bus import CommandBus
 from support.earlier_configs import EARLIER_FORMAT, rewrite_stored
-from support.releases import unpack_source
+from support.releases import RELEASE_1_0, unpack_source
 from support.waiting import block_until
 
 from esb.config.loader import load
@@ -24,7 +24,6 @@ from esb.plugin.registry import load_plugins
 
 pytestmark = pytest.mark.slow
 
-RELEASE_1_0 = "0bc9c7d0"
 CONFIG = """esb = 2
 [bus]
 name = "shop"

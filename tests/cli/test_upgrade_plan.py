@@ -19,7 +19,7 @@ from aiohttp import web
 from support.bus_process import ESB, BusProcess
 from support.command_bus import CommandBus
 from support.ports import free_port
-from support.releases import LAST_RELEASE, unpack_source
+from support.releases import RELEASE_1_0, unpack_source
 from support.servers.gnupg import gnupg
 from support.waiting import until
 
@@ -278,7 +278,7 @@ async def test_the_lines_to_write_are_printed_until_no_finding_blocks_and_nothin
     tmp_path: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     shop = Shop(tmp_path, LENIENT)
-    async with shop.serving(unpack_source(LAST_RELEASE, tmp_path_factory.mktemp("source"))):
+    async with shop.serving(unpack_source(RELEASE_1_0, tmp_path_factory.mktemp("source"))):
         await shop.send_all([("counts", '{"n": 2.5}')])
     plan = partial(asyncio.to_thread, shop.call, "plan", "--upgrade")
     blocked = await plan()

@@ -41,72 +41,7 @@ class Change:
         )
 
 
-CHANGES: list[Change] = [
-    Change(
-        "other records were sent during the pause that the target had asked for",
-        route="answer (403|429|503) limit",
-        was="^done",
-        now="^open due, then done",
-    ),
-    Change(
-        "a response with nothing but an error counted as delivered",
-        route=r"(ok is absent|ok status in .*|batch [a-z]+); answer 20[02] limit",
-        given="record",
-        was="^done",
-        now="^open parked",
-    ),
-    Change(
-        "a web page from a partner that answers with JSON counted as delivered",
-        route="answer 20[02] page",
-        given="record",
-        was="^done",
-        now="^open parked",
-    ),
-    Change(
-        "the fraction of a field was lost",
-        route=r"; int\(A\)",
-        was="^done",
-        now="^quarantined .* cuts the fraction off",
-    ),
-    Change(
-        "digits that spell a date became a day in 1970",
-        route=r"; timestamp\(A\)",
-        was='^done {"x":"1970-',
-        now="^quarantined .* digits that spell a date",
-    ),
-    Change(
-        "a declared string and a number or date were sorted by their characters",
-        route=r"; string\(A\) < B|a is text; A [<>]",
-        was="^done",
-        now="^quarantined .* the values sort differently",
-    ),
-    Change(
-        "two spellings of one number differed, because a schema calls them strings",
-        route="shape of text; A (==|!=|in) ",
-        was="^done",
-        now="^quarantined .* different characters but the same value",
-    ),
-    Change(
-        "a declared string missed the row of the same number",
-        route="a is text; lookup",
-        was='^done {"x":"none"}',
-        now="^quarantined .* does not find the key of the same number",
-    ),
-    Change(
-        "1.250 was passed on as a fraction, although its file does not show the decimal mark",
-        route="^(semicolons|xlsx); ",
-        given=r'"-?\d{1,3}\.\d{3}"',
-        was="^done",
-        now="^quarantined .* can be 1250",
-    ),
-    Change(
-        "an amount kept its point in a file with decimal commas, because a schema calls it a string",
-        route='shape of text; write "csv", .* decimal = ","',
-        given=r'"-?\d+\.\d+"',
-        was="^done",
-        now="^quarantined .* looks like an amount",
-    ),
-]
+CHANGES: list[Change] = []
 
 BROKEN_BY_0_5 = [
     Change("a code is taken for thousands", '^comma.*write "json"', r'^"\d{3}\.\d{3}"', "^done", "^quarantined"),

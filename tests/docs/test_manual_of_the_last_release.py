@@ -36,20 +36,8 @@ COMMAND = r"^\$ esb (check|test( #|$)|plugin check|explain [a-z]|eval|convert|se
 ILLUSTRATIONS = ("docs/reference/plugins/plugin-check.md",)
 """The only command is in a block of text, and names a file that the page does not have."""
 SERVERS = {"docs/tasks/write-a-broker-adapter.md": pytest.mark.redis, "docs/tasks/openpgp.md": pytest.mark.gnupg}
-MENDED: dict[str, tuple[str | tuple[str, ...], str]] = {
-    "docs/reference/errors/W277.md": ("esb check", "production could send to development, so the finding blocks"),
-    "docs/reference/errors/W278.md": ("esb check", "files could go to another folder, so the finding blocks"),
-    "docs/reference/errors/W420.md": ("esb check", "a stylesheet that refers to a missing file is an error"),
-    "docs/tasks/jobs/lines-to-one-order.md": ("esb send", "an incomplete order looked complete, so it is held"),
-    "docs/tasks/patterns/aggregator.md": (
-        ("esb test", "esb send"),
-        "an incomplete order looked complete, so it is held",
-    ),
-    "examples/hospital/routes.toml": ("esb test: headers of wards", "the media type did not name its charset"),
-}
+MENDED: dict[str, tuple[str | tuple[str, ...], str]] = {}
 """The programs with another result: the beginning of the command, and the reason."""
-HELD_BY_KIND = ('kind, "list"', '"held", "list", "--kind", kind')
-"""The changelog's step for a script that lists one kind of held items."""
 
 Open = Callable[[str], tuple[Path, Release]]
 
@@ -136,7 +124,6 @@ def test_an_example_gives_the_results_of_its_release(name: str, manual: Path, co
 @programs(list_files("^ESB = ", "examples/*/run.py"))
 def test_the_script_of_an_example_accepts_what_a_bus_of_today_delivers(name: str, manual: Path) -> None:
     script = manual / name
-    script.write_text(script.read_text().replace(*HELD_BY_KIND))
     follow_upgrade_steps(script.parent)
     done = subprocess.run([sys.executable, script], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr

@@ -1,7 +1,6 @@
 """The manual leads from the last release to today's version and back, with waiting orders and an edited table.
 
-The unit and the Compose file stay those of the last release, as they do for users who have changed theirs.
-The version of Python changes."""
+The unit and the Compose file stay those of the last release, as they do for users who have changed theirs."""
 
 from __future__ import annotations
 
@@ -17,15 +16,15 @@ from shipping.tables import edit_table
 pytestmark = pytest.mark.usefixtures("empty_machine")
 
 SAME_RESULTS = "routing and content stay the same for 1 message"
-PYTHON_VERSION = "python --version"
+PROGRAM = "sh -c 'sha256sum /opt/esb/lib/*/site-packages/esb-*.dist-info/RECORD'"
+"""Tells the two programs apart. Their version is the same until the next release."""
 
 
 def test_a_service_is_upgraded_and_taken_back(tmp_path: Path) -> None:
     service = Service(tmp_path)
     make_wheelhouse(LAST_RELEASE, tmp_path)
-    service.shell.run(read_commands("install-offline", "python3 -m venv /opt/esb\n", LAST_RELEASE))
-    old_version = service.shell.run("/opt/esb/bin/esb --version")
-    old_python = service.shell.run(f"/opt/esb/bin/{PYTHON_VERSION}")
+    service.shell.run(read_commands("install-offline", "python3.15 -m venv /opt/esb\n", LAST_RELEASE))
+    old_program = service.shell.run(PROGRAM)
     service.create_project()
     service.set_up(LAST_RELEASE)
     edit_table(service.esb, "customers.csv --row 1 to=archive")
@@ -35,8 +34,7 @@ def test_a_service_is_upgraded_and_taken_back(tmp_path: Path) -> None:
     make_wheelhouse(TODAY, tmp_path)
     assert SAME_RESULTS in service.shell.run(read_commands("deployment", "/opt/esb-trial/bin/esb plan"))
     service.shell.run(read_commands("deployment", "mv /opt/esb /opt/esb-previous"))
-    assert service.shell.run(f"/opt/esb/bin/{PYTHON_VERSION}") != old_python
-    assert service.shell.run("/opt/esb/bin/esb --version") != old_version
+    assert service.shell.run(PROGRAM) != old_program
     service.wait_for_bus()
     service.esb("resume target archive")
     service.order(2)
@@ -50,7 +48,7 @@ def test_a_service_is_upgraded_and_taken_back(tmp_path: Path) -> None:
     service.shell.run(f"rm {ARCHIVE}/*")
     service.shell.run(read_commands("deployment", "mv /opt/esb-previous /opt/esb"))
     service.shell.run(read_commands("deployment", "mv -T /var/lib/esb").replace("monday", "before-upgrade"))
-    assert service.shell.run("/opt/esb/bin/esb --version") == old_version
+    assert service.shell.run(PROGRAM) == old_program
     service.wait_for_bus()
     service.esb("resume bus")
     service.esb("resume target archive")
@@ -63,8 +61,7 @@ def test_a_service_is_upgraded_and_taken_back(tmp_path: Path) -> None:
 def test_containers_are_upgraded_and_taken_back() -> None:
     compose = Compose(LAST_RELEASE)
     compose.set_up()
-    old_version = compose.esb("--version")
-    old_python = compose.shell.run(f"docker compose exec esb {PYTHON_VERSION}")
+    old_program = compose.shell.run(f"docker compose exec esb {PROGRAM}")
     edit_table(compose.esb, "orders.csv --row 2 to=ledger")
     compose.shell.run("docker compose kill ledger")
     compose.order("waiting")
@@ -74,8 +71,7 @@ def test_containers_are_upgraded_and_taken_back() -> None:
     assert SAME_RESULTS in compose.shell.run(read_commands("deployment", "esb:previous"))
     compose.shell.run(read_commands("deployment", "cp esb:/bus/var/monday"))
     compose.shell.run(read_commands("deployment", "exec esb esb doctor"))
-    assert compose.esb("--version") != old_version
-    assert compose.shell.run(f"docker compose exec esb {PYTHON_VERSION}") != old_python
+    assert compose.shell.run(f"docker compose exec esb {PROGRAM}") != old_program
     compose.order("new-version")
     compose.wait_for_order("waiting", "ledger")
     compose.wait_for_order("new-version", "ledger")
@@ -83,7 +79,7 @@ def test_containers_are_upgraded_and_taken_back() -> None:
     compose.check_out(LAST_RELEASE)
     compose.shell.run("docker tag esb:previous esb:local")
     compose.shell.run(read_commands("deployment", "esb restore monday"))
-    assert compose.esb("--version") == old_version
+    assert compose.shell.run(f"docker compose exec esb {PROGRAM}") == old_program
     assert "waiting" not in compose.read_orders("ledger"), "the container is new"
     compose.esb("resume bus")
     compose.order("old-version")

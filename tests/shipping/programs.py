@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import cache
 from pathlib import Path
 
-from shipping.shell import TODAY, Shell
+from shipping.shell import Shell
 
 BUILT = Path("/shipping/built")
 
@@ -14,7 +14,7 @@ BUILT = Path("/shipping/built")
 def import_stand_ins(source: Path) -> None:
     """Gives a stand-in the name of each image of Python and RabbitMQ that a source folder uses.
 
-    Today's image of Python has the Python in /opt/python. That of the last release has Debian's."""
+    The image of Python has the Python in /opt/python."""
     shell = Shell(source)
     if not shell.succeeds("docker image inspect --format ok stand-in"):
         path = "/usr/lib/rabbitmq/bin:/usr/local/bin:/usr/sbin:/usr/bin"
@@ -24,12 +24,9 @@ def import_stand_ins(source: Path) -> None:
         for name in $(grep -ohE '(python|rabbitmq):[0-9][^ ]*-[a-z]+' Dockerfile docker-compose.yml); do
             docker tag with-wheels "$name"
         done
+        printf 'FROM with-wheels\\nCOPY . /opt/python\\nENV PATH=/opt/python/bin:$PATH' |
+            docker build --quiet --tag "$(grep -om1 'python:[^ ]*' Dockerfile)" --file - /opt/python
     """)
-    if source == TODAY:
-        shell.run("""
-            printf 'FROM with-wheels\\nCOPY . /opt/python\\nENV PATH=/opt/python/bin:$PATH' |
-                docker build --quiet --tag "$(grep -om1 'python:[^ ]*' Dockerfile)" --file - /opt/python
-        """)
 
 
 @cache

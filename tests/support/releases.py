@@ -16,7 +16,9 @@ from support.paths import ROOT
 
 from esb.engine.store.sqlite.locations import find_stores
 
-LAST_RELEASE = "0bc9c7d0"
+LAST_RELEASE = "c3d521057"
+LAST_VERSION = "2.0.0"
+RELEASE_1_0 = "0bc9c7d0"
 RELEASE_ARCHIVES = sorted(
     Path(os.environ.get("ESB_COMPAT", ROOT.parent / "shared" / "compat")).glob("baseline_*.tar.gz")
 )

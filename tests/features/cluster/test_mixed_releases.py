@@ -1,4 +1,4 @@
-"""A node of 1.0 works in one group with a node of this release, as during a rolling upgrade. Older ones are refused."""
+"""A node of the last release works in one group with today's, as in a rolling upgrade. Those before 1.0 are refused."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from uuid import uuid4
 import pytest
 from support.bus_process import ESB, BusProcess, typed
 from support.http_peer import answer, peer
-from support.releases import LAST_RELEASE, unpack_release
+from support.releases import LAST_RELEASE, LAST_VERSION, unpack_release
 from support.servers.rabbit import Rabbit
 from support.waiting import until
 
@@ -52,7 +52,7 @@ to = ["archive"]
 
 @pytest.fixture(scope="module")
 def old_source(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return unpack_release(LAST_RELEASE, "1.0.0", tmp_path_factory.mktemp("source"))
+    return unpack_release(LAST_RELEASE, LAST_VERSION, tmp_path_factory.mktemp("source"))
 
 
 def make_node(folder: Path, config: str, broker: Rabbit, old_source: Path) -> BusProcess:
