@@ -22,10 +22,11 @@ _INNER_QUOTE: Final = re.compile(r"""["]|(?<!\w)'|'(?!\w)""")
 
 def with_hint(message: str, hint: str) -> str:
     """Joins a fault and the advice for it: `no target named "epr". Hint: did you mean "erp"?`"""
-    if not hint:
-        return message
-    full_stop = "" if message.endswith((".", "?", "!")) else "."
-    return f"{message}{full_stop} Hint: {hint}"
+    return f"{_as_sentence(message)} Hint: {hint}" if hint else message
+
+
+def _as_sentence(text: str) -> str:
+    return text if text.endswith((".", "?", "!")) else f"{text}."
 
 
 Answer = tuple[str, str]
@@ -62,16 +63,32 @@ class Problem(Struct, frozen=True):
     severity: str = "error"
     is_blocking: bool = False
     """Whether this finding keeps a new configuration from running until a setting or a waiver answers it."""
+    waive_if: str = ""
+    """When a waiver is the right answer to a blocking finding, such as "the order does not matter"."""
 
     def __str__(self) -> str:
         where = ":".join(str(part) for part in (self.file, self.line, self.column) if part is not None) or self.place
-        text = with_hint(f"{self.code} {self.message}", self.hint)
+        text = f"{self.code} {self.message}"
+        if self.is_blocking and self.severity == "error":
+            text = f"{_as_sentence(text)} This blocks the start"
+        text = with_hint(text, self.hint)
         return f"{where} {text}" if where else text
 
 
-def as_blocking(problem: Problem) -> Problem:
-    """Returns the problem as a blocking finding. It counts as a warning until `apply_waivers` finds it unanswered."""
-    return replace(problem, severity="warning", is_blocking=True)
+def as_blocking(problem: Problem, waive_if: str = "") -> Problem:
+    """Returns the problem as a blocking finding, whose answers are those of its hint, and a waiver with `waive_if`.
+
+    It counts as a warning until `apply_waivers` finds it unanswered.
+    """
+    return replace(problem, severity="warning", is_blocking=True, waive_if=waive_if)
+
+
+def build_problem(code: str, message: str, hint: str, waive_if: str = "") -> Problem:
+    """Returns an error or a warning, as the first letter of the code says. A warning with `waive_if` blocks."""
+    problem = Problem(code, message, hint)
+    if not code.startswith("W"):
+        return problem
+    return as_blocking(problem, waive_if) if waive_if else replace(problem, severity="warning")
 
 
 class EsbError(Exception):
@@ -107,7 +124,8 @@ class OptionError(ConfigError):
     """Option `option` of a component has a bad value. Raised by the component's `open` or by a call in it.
 
     The configuration loader adds file, line and column. `offset` counts characters into a text value. A warning with
-    `answers` is a blocking finding, and its `hint` says where they belong.
+    `answers` is a blocking finding, and its `hint` says where they belong. With `waive_if` it blocks too, and offers a
+    waiver for that case beside its hint.
     """
 
     code = "E120"
@@ -121,12 +139,13 @@ class OptionError(ConfigError):
         code: str = "E120",
         offset: int | None = None,
         answers: Sequence[Answer] = (),
+        waive_if: str = "",
     ) -> None:
         self.option = option
         self.offset = offset
         advice = format_answers(hint, answers) if answers else hint
         problem = Problem(code, message, advice, place=option)
-        super().__init__(as_blocking(problem) if answers else problem)
+        super().__init__(as_blocking(problem, waive_if) if answers or waive_if else problem)
 
 
 class SecretMissing(EsbError):

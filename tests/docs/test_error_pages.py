@@ -15,10 +15,10 @@ from support.paths import ROOT
 from support.small_configs import WHOLE
 
 from esb.clock import SystemClock
-from esb.config.blocking_codes import BLOCKING_CODES, as_finding
 from esb.config.lint.trial_open import try_open_steps
 from esb.config.loader import load_with_problems
 from esb.config.rules import check_rules
+from esb.config.sections.waivers import with_waiver_offer
 from esb.config.tools.error_pages import read_error_page
 from esb.engine.routing.component_services import BusServices
 from esb.errors import Problem
@@ -88,12 +88,13 @@ def test_every_page_has_its_code_and_a_title_and_says_what_to_do() -> None:
 def output(found: list[Problem], code: str, text: str, shown: str) -> list[str]:
     """The problems as `esb check` prints them, with the lines counted from the first one that the page shows."""
     above = text[: text.index(shown)].count("\n")
-    findings = [as_finding(item, tomli.loads(text)) if item.code in BLOCKING_CODES else item for item in found]
+    unanswered = [replace(item, severity="error") if item.is_blocking else item for item in found]
+    findings = [with_waiver_offer(item, tomli.loads(text)) if item.waive_if else item for item in unanswered]
     lines = [
         replace(item, file="routes.toml", line=None if item.line is None else max(1, item.line - above))
         for item in findings
     ]
-    return [f"{item}{' (warning)' if item.severity != 'error' and not item.is_blocking else ''}" for item in lines]
+    return [f"{item}{' (warning)' if item.severity != 'error' else ''}" for item in lines]
 
 
 @pytest.mark.parametrize(("code", "block", "shown"), SAYS, ids=[code for code, _, _ in SAYS])

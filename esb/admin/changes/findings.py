@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterable
 from datetime import datetime
 
-from esb.admin.changes.late_renames import find_late_renames
-from esb.admin.changes.trial_components import find_step_warnings
+from esb.admin.changes.trial_components import open_components
 from esb.clock import SystemClock
 from esb.config.head import bus_time_zone
 from esb.config.model import Config
@@ -17,15 +15,16 @@ from esb.plugin.registry import Registry
 
 
 async def require_answers(config: Config, registry: Registry) -> list[Problem]:
-    """Checks that each blocking finding of a configuration has an answer.
+    """Checks that each blocking finding of a configuration has an answer. They are the same as in `esb check`.
 
     Raises ConfigError with all blocking findings that have no answer. Returns the warnings that remain.
     """
     if config.snapshot_folder is not None:
         return []
     written = config.written
-    late_renames = await asyncio.to_thread(find_late_renames, written)
-    return _judge([*written.warnings, *await find_step_warnings(written, registry), *late_renames], written)
+    opened = await open_components(written, registry, only_shipped=True)
+    warnings = [problem for problem in opened if problem.severity != "error"]  # the bus raises the errors as it opens
+    return _judge([*written.warnings, *warnings], written)
 
 
 def require_table_answers(edited: Config, running: Config) -> None:

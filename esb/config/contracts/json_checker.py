@@ -19,7 +19,7 @@ from esb.config.contracts.other_versions import ignored_keywords
 from esb.config.contracts.proto import ProtoSchema
 from esb.config.contracts.schema_files import BASE_URI, SchemaFolder, read_json
 from esb.config.contracts.sensitive_fields import sensitive_properties
-from esb.errors import MessageError, OptionError, Problem
+from esb.errors import MessageError, OptionError, Problem, build_problem
 from esb.expressions.cell_forms import advise_conversion
 from esb.expressions.file_numbers import Mark, cell_number
 from esb.message.message import Message
@@ -92,7 +92,7 @@ def json_contract(name: str, file: Path) -> Contract:
     hint = 'name the draft that is meant in "$schema": 04, 06, 07, 2019-09 or 2020-12'
     trees = zip(folder.files, [schema, *map(read_json, folder.files[1:])], strict=True)
     found = dict.fromkeys(f"{item.name}: {text}" for item, tree in trees for text in ignored_keywords(tree))
-    warnings = [Problem("W423", text, hint, severity="warning") for text in found]
+    warnings = [build_problem("W423", text, hint, waive_if="that part need not be checked") for text in found]
     return Contract(name, "json", folder.files, checker, warnings=warnings, shape=checker.shape)
 
 

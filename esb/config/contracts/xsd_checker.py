@@ -15,7 +15,7 @@ from lxml import etree
 from esb.config.contracts.contract import Contract, field_path
 from esb.config.contracts.other_versions import features_of_xsd_1_1
 from esb.config.contracts.xsd_files import WsdlFiles, XsdFiles
-from esb.errors import DecodeError, MessageError, OptionError, Problem
+from esb.errors import DecodeError, MessageError, OptionError, Problem, build_problem
 from esb.expressions.cell_forms import advise_conversion
 from esb.message.message import Message
 from esb.message.shapes.shape import Shape
@@ -50,7 +50,7 @@ def xsd_contract(name: str, file: Path) -> Contract:
             raise
         raise OptionError("", f"{file.name} is not an XML Schema that can be used: {later}", code="E233") from error
     hint = "remove it if the schema means the same without it, and write other rules in Schematron"
-    warnings = [Problem("W423", later, hint, severity="warning")] if later else []
+    warnings = [build_problem("W423", later, hint, waive_if="that part need not be checked")] if later else []
     for owner, location in files.shadowed:
         message = f"{owner} refers to {location}, which is beside it and also in contracts/. The one beside it is used"
         warnings.append(

@@ -43,11 +43,12 @@ class CaseReachability(Struct, frozen=True):
                 message = (
                     f'route "{route.name}": case "{case.name}" can never be true: its conditions exclude each other'
                 )
-                self.diagnostics.warn(
+                self.diagnostics.block(
                     (*case.place, "when"),
                     "W365",
                     message,
                     "correct the conditions, or write || if one of them is enough",
+                    waive_if="the case is meant to be off",
                 )
 
     def _check_repeated(self, route: RouteSpec) -> None:
@@ -86,7 +87,13 @@ class CaseReachability(Struct, frozen=True):
                 message = (
                     f'route "{route.name}": case "{case.name}" never gets a message: all of them match {names} first'
                 )
-                self.diagnostics.warn((*case.place, "when"), "W320", message, f'move it above "{covering[0].name}"')
+                self.diagnostics.block(
+                    (*case.place, "when"),
+                    "W320",
+                    message,
+                    f'move it above "{covering[0].name}"',
+                    waive_if="you keep the case for later",
+                )
             earlier.add(program.tree)
             before.append(case)
 

@@ -69,7 +69,9 @@ class ExclusiveNames:
             if first != spec.place and _names_overlap(pattern, other):
                 message = f"{message_prefix(spec.place)}{pattern} overlaps with {other} of {_section_name(first)}"
                 hint = "write patterns that do not overlap, because a file that matches both is read by only one source"
-                self._diagnostics.warn((*spec.place, kind[1]), "W325", message, hint)
+                self._diagnostics.block(
+                    (*spec.place, kind[1]), "W325", message, hint, waive_if="no file will fit both patterns"
+                )
                 break
         known.append((end, pattern))
 

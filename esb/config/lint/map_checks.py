@@ -126,11 +126,12 @@ class MapChecker:
         repeated = places if scope == "item" else places[1:]
         for here in repeated:
             hint = "write uuid(item.id) with a field that differs" if scope == "item" else 'write uuid("a name")'
-            self._diagnostics.warn(
+            self._diagnostics.block(
                 here,
                 "W770",
                 f"{message_prefix(here)}uuid() has one value for a message, so all these fields get the same ID",
                 hint,
+                waive_if="the IDs are meant to be equal",
             )
 
 

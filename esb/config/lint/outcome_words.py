@@ -58,7 +58,13 @@ def check_outcome_words(step: StepSpec, config: Config, diagnostics: Diagnostics
     value = f", or default = {shown} for the value" if hasattr(step.options, "default") else ""
     meaning = "is used as an outcome, not as a value," if "miss" in outcomes else "is used as the value"
     message = f"{message_prefix(step.place)}{shown} {meaning} when nothing is found"
-    diagnostics.warn((*step.place, "miss"), "W367", message, f"write {advice} for the outcome{value}")
+    diagnostics.block(
+        (*step.place, "miss"),
+        "W367",
+        message,
+        f"write {advice} for the outcome{value}",
+        waive_if="it does what you mean",
+    )
 
 
 def _is_row(miss: Any, step: StepSpec, config: Config) -> bool:

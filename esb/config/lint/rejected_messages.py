@@ -56,7 +56,13 @@ class RejectedMessages:
                     f"is rejected, but it still goes to {targets}"
                 )
                 hint = f"""add {{ check = "{contract}", if = 'body.type == "{kind}"' }} after the split on that way"""
-                self._diagnostics.warn((*step.place, "check", kind), "W377", message, hint)
+                self._diagnostics.block(
+                    (*step.place, "check", kind),
+                    "W377",
+                    message,
+                    hint,
+                    waive_if="the target is meant to get rejected messages, as an archive is",
+                )
 
     def _ways_beside(
         self, route: RouteSpec, to: RecipientSpec, passed: tuple[str, ...]

@@ -22,11 +22,17 @@ def check_split_reach(config: Config, route: RouteSpec, diagnostics: Diagnostics
     path = "body.rows" if split.main_value == "rows" else split.main_value
     if _asks_for_column(route, split):
         message = f"{prefix}the if of a split sees the whole file, which has only body.rows"
-        diagnostics.warn((*split.place, "if"), "W952", message, "to choose rows, put the condition in a case")
+        diagnostics.block(
+            (*split.place, "if"),
+            "W952",
+            message,
+            "to choose rows, put the condition in a case",
+            waive_if="the message is meant to go on whole",
+        )
     elif _asks_for_any_part(split, path) and not _expects_whole_messages(config, route):
         message = f"{prefix}a message with an empty list is not dropped, but continues whole"
         hint = "remove if to send nothing, or test has(part.index) after the split"
-        diagnostics.warn((*split.place, "if"), "W952", message, hint)
+        diagnostics.block((*split.place, "if"), "W952", message, hint, waive_if="the message is meant to go on whole")
     if not is_streamed(route):
         return
     for name, text in split.options.carry.items():

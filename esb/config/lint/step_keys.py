@@ -24,7 +24,13 @@ def check_step_keys(route: RouteSpec, diagnostics: Diagnostics) -> None:
                 f"{message_prefix(step.place)}a message that skips the split is quarantined here, "
                 "because this step joins only parts"
             )
-            diagnostics.warn(step.place, "W952", message, "add if = 'has(part.index)'")
+            diagnostics.block(
+                step.place,
+                "W952",
+                message,
+                "add if = 'has(part.index)'",
+                waive_if="the message is meant to go on whole",
+            )
 
 
 def _idle_keys(route: RouteSpec) -> Iterator[tuple[StepSpec, str, str, str]]:

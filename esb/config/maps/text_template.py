@@ -15,7 +15,7 @@ from esb.config.lint.values.doubled_braces import find_doubled_placeholders
 from esb.config.map_fields import item_variables
 from esb.config.maps.scopes import EachList, program_in
 from esb.config.sections.expressions import MESSAGE_VARIABLES
-from esb.errors import ExpressionError, MessageError, OptionError, Problem
+from esb.errors import ExpressionError, MessageError, OptionError, Problem, build_problem
 from esb.expressions import Environment, ExpressionProblems, ExpressionProgram
 from esb.expressions.body_reads import BODY, ReadCollector, Variables
 from esb.expressions.checks.double_escapes import double_escapes
@@ -97,7 +97,9 @@ class TextTemplate:
         if end is not None:
             raise _fault(end, f"{{{end.kind}}} without {{each ...}} or {{if ...}}", "leave it out")
         for found in find_doubled_placeholders(text, MESSAGE_VARIABLES | {"item", "outer"}):
-            self.warnings.append(Problem("W821", found.message, found.hint))
+            self.warnings.append(
+                build_problem("W821", found.message, found.hint, waive_if="the braces are meant as text")
+            )
 
     def fill(self, message: Message) -> str:
         """The text for a message. Raises MessageError."""

@@ -41,11 +41,18 @@ def with_class_retention(config: Config, contracts: Path, diagnostics: Diagnosti
                 f"because {contract} is checked only for a copy or a request"
             )
             hint = f"add a check with a contract that has the class, or give the route retain with the times of {name}"
-            diagnostics.warn(route.place, "W810", message, hint, key=True)
+            diagnostics.block(route.place, "W810", message, hint, key=True, waive_if="no such data is kept too long")
     for name in sorted(by_class.keys() - used):
         message = f"no route has data of the class {name}, so its limit has no effect"
         hint = "add a check with a contract that has the class"
-        diagnostics.warn(("defaults", "retain_by_class", name), "W810", message, hint, key=True)
+        diagnostics.block(
+            ("defaults", "retain_by_class", name),
+            "W810",
+            message,
+            hint,
+            key=True,
+            waive_if="no such data is kept too long",
+        )
     limits = {name: tuple(by_class[kind] for kind in sorted(own & by_class.keys())) for name, own in classes.items()}
     return replace(config, class_limits={name: found for name, found in limits.items() if found})
 

@@ -40,10 +40,9 @@ class ProbeSpec(ScenarioSpec, frozen=True, kw_only=True, forbid_unknown_fields=T
 
 
 class Waiver(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """One `[[waive]]`: warnings with this code at or below a place are accepted until a date.
+    """One `[[waive]]`: warnings with this code at or below a place are accepted, for good or until a date.
 
-    A waiver of W481 accepts one `doubt`, and needs no date. In a stored configuration it may name none, and then
-    accepts all.
+    A waiver of W481 accepts one `doubt`. In a stored configuration it may name none, and then accepts all.
     """
 
     code: str

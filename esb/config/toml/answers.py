@@ -33,5 +33,5 @@ def offer_waiver(hint: str, waiver: Answer) -> str:
 def waiver_answer(code: str, place: Place, condition: str) -> Answer:
     """The waiver of a finding in the section of this place, for an exception that no setting can express."""
     section = json.dumps(".".join(map(str, place[:2])), ensure_ascii=False)
-    keys = (f'code = "{code}"', f"at = {section}", 'reason = "..."', "until = 2030-12-31")
+    keys = (f'code = "{code}"', f"at = {section}", 'reason = "..."')
     return "\n".join(["[[waive]]", *keys]), condition

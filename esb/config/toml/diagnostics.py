@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from esb.config.file_paths import relative_name
 from esb.config.specs.components import Place
 from esb.config.toml.positions import Positions
-from esb.errors import Problem, as_blocking
+from esb.errors import Problem, as_blocking, build_problem
 from esb.redaction import mask_login
 
 _PREFIXED_SECTIONS: Final = frozenset(
@@ -302,10 +302,21 @@ class Diagnostics:
         self.add(place, code, message, hint, offset=offset, key=key, severity="warning")
 
     def block(
-        self, place: Place, code: str, message: str, hint: str, *, offset: int | None = None, key: bool = False
+        self,
+        place: Place,
+        code: str,
+        message: str,
+        hint: str,
+        *,
+        offset: int | None = None,
+        key: bool = False,
+        waive_if: str = "",
     ) -> None:
-        """Adds a blocking finding: a new configuration cannot run until a setting or a waiver answers it."""
-        problem = as_blocking(Problem(code, message, hint))
+        """Adds a blocking finding: a new configuration cannot run until a setting or a waiver answers it.
+
+        The hint has the settings. `waive_if` adds the waiver to them, and says when it is right.
+        """
+        problem = as_blocking(Problem(code, message, hint), waive_if)
         self.problems.append(self.source_map.locate(place, problem, offset, key=key))
 
     def check_defined(
@@ -324,9 +335,12 @@ class Diagnostics:
             self.add(place, code, message, hint, offset=offset)
         return name in known
 
-    def report(self, place: Place, code: str, message: str, hint: str, *, offset: int | None = None) -> None:
-        """Adds a warning or an error, as the first letter of the code says."""
-        self.add(place, code, message, hint, offset=offset, severity="warning" if code.startswith("W") else "error")
+    def report(
+        self, place: Place, code: str, message: str, hint: str, *, offset: int | None = None, waive_if: str = ""
+    ) -> None:
+        """Adds an error or a warning, as the first letter of the code says. A warning with `waive_if` blocks."""
+        problem = build_problem(code, message, hint, waive_if)
+        self.problems.append(self.source_map.locate(place, problem, offset))
 
     @contextmanager
     def behind_step(self, target: str) -> Iterator[None]:

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator
 from typing import Any, Final
 
-from esb.errors import Problem
+from esb.errors import Problem, build_problem
 from esb.expressions.syntax.syntax_tree import Call, Constant, ListLiteral, Macro, Ternary, children
 
 ESCAPES: Final = {
@@ -26,7 +26,9 @@ def double_escapes(tree: Any, pattern: str) -> Iterator[Problem]:
     for piece in _pieces(tree):
         if found := re.search(pattern, piece):
             message = f"esb escapes this value itself, so {found[0]} is escaped a second time"
-            yield Problem("W951", message, "write the plain value, without the escaping", severity="warning")
+            yield build_problem(
+                "W951", message, "write the plain value, without the escaping", waive_if="the receiver decodes it twice"
+            )
             return
 
 

@@ -64,7 +64,9 @@ def bucket_warnings(options: BucketOptions) -> Iterator[OptionError]:
         host, path = endpoint.groups()
         if path.endswith(f"/{found[1]}") or (host.startswith(f"{found[1]}.") and host.count(".") > 2):
             text = f'endpoint has the name of the bucket, so each key would begin with "{found[1]}/"'
-            yield OptionError("endpoint", text, "write the address of the server alone", code="W590")
+            yield OptionError(
+                "endpoint", text, "write the address of the server alone", code="W590", waive_if="the address is right"
+            )
 
 
 def located(path: str) -> dict[str, str]:

@@ -114,7 +114,7 @@ def option_warnings(options: HttpTarget) -> Iterator[OptionError]:
     if options.redirects and options.http.startswith("POST") and options.ok is None and "302" not in options.classes:
         message = "after a 302 any document counts as the result of the POST, also if the server has not processed it"
         hint = 'write an ok that recognises the result, or classes = { 302 = "permanent" }'
-        yield OptionError("redirects", message, hint, code="W314")
+        yield OptionError("redirects", message, hint, code="W314", waive_if="the server redirects only to results")
 
 
 def _idle_when_passing(options: HttpTarget) -> Iterator[OptionError]:

@@ -113,7 +113,11 @@ def warnings_of(options: KafkaOptions) -> Iterator[OptionError]:
     """Warns of a password that anybody on the network can read."""
     if (options.mechanism or "").upper() == "PLAIN" and not options.tls:
         yield OptionError(
-            "mechanism", "PLAIN sends the password as it is", "write tls = true, or use SCRAM", code="W910"
+            "mechanism",
+            "PLAIN sends the password as it is",
+            "write tls = true, or use SCRAM",
+            code="W910",
+            waive_if="the way is encrypted by other means",
         )
 
 

@@ -255,10 +255,11 @@ async def test_a_finding_blocks_until_any_of_its_answers_is_pasted(trial: Trial,
 
 
 def raised_as_blocking(file: Path) -> set[str]:
-    """The codes in the calls of a module that raise a blocking finding."""
+    """The codes in the calls of a module that raise a blocking finding whose answers are settings."""
     text = file.read_text()
     nodes = ast.walk(ast.parse(text)) if BLOCKING_CALL.search(text) else ()
     calls = [ast.unparse(node) for node in nodes if isinstance(node, ast.Call)]
+    calls = [call for call in calls if "waive_if=" not in call]
     return {code for call in calls if BLOCKING_CALL.search(call) for code in re.findall(r"'(W\d{3})'", call)}
 
 

@@ -371,7 +371,8 @@ def test_the_finding_fails_the_check_until_it_is_waived(tmp_path: Path) -> None:
     text = HEAD + routes([steps.replace("PATH", '"a/b"')])
     code, output = run_command("check", "-f", str(write_config(tmp_path, text, FILES)))
     assert code == 2
-    assert '"a/b" in types has no effect, unless a field is really named "a/b". Hint: write "a.b"' in output
+    assert '"a/b" in types has no effect, unless a field is really named "a/b". This blocks the start' in output
+    assert 'Hint: write "a.b"' in output
     text += '[[waive]]\ncode = "W956"\nat = "route.r0"\nreason = "the name"\nuntil = 2999-12-31\n'
     assert "unless a field" not in run_command("check", "-f", str(write_config(tmp_path, text, FILES)))[1]
 

@@ -27,7 +27,7 @@ def codes(steps: str, more: str = "") -> list[str]:
 
 def test_each_plain_text_of_each_component_warns_of_a_placeholder_or_reads_it() -> None:
     warned: list[object] = []
-    diagnostics = SimpleNamespace(warn=lambda place, *_, **__: warned.append(place))
+    diagnostics = SimpleNamespace(block=lambda place, *_, **__: warned.append(place))
     for key in registry().components:
         component = msgspec.structs.replace(registry().components[key], inner=None)
         fields = msgspec.structs.fields(component.options)

@@ -257,12 +257,10 @@ def test_an_unused_waiver_is_reported_once_there_is_no_error(tmp_path: Path) -> 
     assert waived(tmp_path, text + "[retry.x]\nwrong = 1\n", date(2027, 1, 1)) == (["W302", "E110"], [])
 
 
-def test_a_waiver_has_a_reason_and_a_day_and_is_of_a_warning() -> None:
+def test_a_waiver_has_a_reason_and_needs_no_day_and_is_of_a_warning() -> None:
     waiver = WAIVER.format(at="target.shop")
     lines = {key: line for line in waiver.splitlines(keepends=True) if (key := line.partition(" ")[0])}
-    assert [line[:10] for line in lint_messages(SHOP + waiver.replace(lines["until"], "")) if "W302" not in line] == [
-        "9:1 E251 a"
-    ]
+    assert lint_messages(SHOP + waiver.replace(lines["until"], "")) == lint_messages(SHOP + waiver)
     assert any("E111" in line for line in lint_messages(SHOP + waiver.replace(lines["reason"], "")))
     assert any("E251" in line for line in lint_messages(SHOP + waiver.replace("they look at the order number", " ")))
     assert any("E250" in line for line in lint_messages(SHOP + waiver.replace("W302", "E168")))

@@ -417,7 +417,12 @@ class BodyFlow:
     def _advise(self, place: Place, found: Iterable[Advice]) -> None:
         for advice in found:
             self._diagnostics.report(
-                place, advice.code, self._prefix + advice.message, advice.hint, offset=advice.offset
+                place,
+                advice.code,
+                self._prefix + advice.message,
+                advice.hint,
+                offset=advice.offset,
+                waive_if=advice.waive_if,
             )
 
     def _check_on_bytes(self, step: StepSpec, where: Place, *, written: bool) -> None:

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from esb.config.lint.fields.text_values import TextValue
-from esb.errors import Problem, join_first
+from esb.errors import Problem, build_problem, join_first
 from esb.expressions.syntax.syntax_tree import field_text
 from esb.message.xml.element_text import TEXT_KEY
 
@@ -22,7 +22,7 @@ def boolean_warning(route: str, values: Sequence[TextValue], format: str) -> Pro
         f'route "{route}": {declared_by} declares {join_first(names, MAX_NAMED_FIELDS)} as {kind} in {format}. '
         'A receiver may take "false" for true'
     )
-    return Problem("W446", message, _cure(values), severity="warning")
+    return build_problem("W446", message, _cure(values), waive_if="the receiver wants a string")
 
 
 def _cure(values: Sequence[TextValue]) -> str:

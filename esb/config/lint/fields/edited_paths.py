@@ -17,12 +17,13 @@ Keys = tuple[str, ...]
 
 
 class Advice(NamedTuple):
-    """A warning or an error without its place."""
+    """A warning or an error without its place. A warning with `waive_if` blocks."""
 
     code: str
     message: str
     hint: str
     offset: int | None = None
+    waive_if: str = ""
 
 
 def body_path(text: str) -> TreePath | None:
@@ -37,7 +38,7 @@ def unreachable(path: TreePath, rules: TreeRules, body: KnownFields | None) -> I
     path, fault = rules.resolved(path)
     if fault:
         message, _, hint = fault.partition("; ")
-        yield Advice("W750", f"{path.text} reaches nothing: {message}", hint)
+        yield Advice("W750", f"{path.text} reaches nothing: {message}", hint, waive_if="the path is right")
     if fault or body is None:
         return
     for depth, key in enumerate(path.keys):
@@ -47,7 +48,12 @@ def unreachable(path: TreePath, rules: TreeRules, body: KnownFields | None) -> I
         near = None if shape.field(key) or rules.numbered else closest_name(key, shape.fields())
         if near or (shape.lacks(key) and key.isalnum()):
             hint = f'did you mean "{near}"?' if near else "correct the path, or leave it out"
-            yield Advice("W750", f'{path.text} reaches nothing: {body.origin} has no field "{key}" here', hint)
+            yield Advice(
+                "W750",
+                f'{path.text} reaches nothing: {body.origin} has no field "{key}" here',
+                hint,
+                waive_if="the path is right",
+            )
 
 
 def named_fields(tree: Any, rules: TreeRules) -> Iterator[Advice]:
@@ -56,7 +62,12 @@ def named_fields(tree: Any, rules: TreeRules) -> Iterator[Advice]:
         path = TreePath(".".join(("body", *field.keys)), "body", field.keys)
         if (keys := rules.resolved(path)[0].keys) != field.keys:
             hint = f"write the numbers, as in {'.'.join(('body', *keys))}"
-            yield Advice("W750", f"{path.text} is always missing: an expression reads fields by number", hint)
+            yield Advice(
+                "W750",
+                f"{path.text} is always missing: an expression reads fields by number",
+                hint,
+                waive_if="the path is right",
+            )
 
 
 def joined_texts(tree: Any, keys: Keys, rules: TreeRules) -> Iterator[Advice]:
@@ -74,7 +85,7 @@ def joined_texts(tree: Any, keys: Keys, rules: TreeRules) -> Iterator[Advice]:
                 f"{'.'.join(place)} gets one string, and not its components. "
                 "The separators in the string are written as escapes"
             )
-            yield Advice("W751", message, hint, node.start)
+            yield Advice("W751", message, hint, node.start, waive_if="the separator belongs to the text")
 
 
 def _results(node: Any, keys: Keys) -> Iterator[tuple[Any, Keys]]:
@@ -110,4 +121,4 @@ def compared_texts(tree: Any, rules: TreeRules) -> Iterator[Advice]:
                 hint = rules.joined_text(keys, "==", text) if type(text) is str else None
                 if hint:
                     message = f"{'.'.join(keys)} has numbered components, so it is never equal to this string"
-                    yield Advice("W751", message, hint, node.start)
+                    yield Advice("W751", message, hint, node.start, waive_if="the separator belongs to the text")

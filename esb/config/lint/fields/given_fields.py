@@ -18,7 +18,7 @@ from esb.config.specs.components import Place, SourceSpec, StepSpec
 from esb.config.specs.routes import RouteSpec
 from esb.config.toml.diagnostics import Diagnostics, closest_name, suggest_name
 from esb.config.ways import steps_of, with_inner_steps
-from esb.errors import Problem
+from esb.errors import Problem, build_problem
 from esb.expressions import ExpressionProgram
 from esb.expressions.syntax.syntax_tree import field_text
 from esb.message.source_names import SOURCE_KEY
@@ -74,7 +74,14 @@ def check_given_fields(config: Config, diagnostics: Diagnostics, expressions: Ex
                 for message, hint, offset in given.unknown_in(program, route, place):
                     if place[0] == "map" and hint.startswith("write carry"):
                         hint = f"write outer for the item around this one, or {hint}"
-                    diagnostics.warn(place, "W470", message, hint, offset=max(text.find(program.text), 0) + offset)
+                    diagnostics.block(
+                        place,
+                        "W470",
+                        message,
+                        hint,
+                        offset=max(text.find(program.text), 0) + offset,
+                        waive_if="the field is meant to be absent",
+                    )
 
 
 class GivenFields:
@@ -133,7 +140,7 @@ class GivenFields:
         for program in (program for program in programs if _MENTION.search(program.text)):
             for route in self._users[step.place].values():
                 for message, hint, _ in self.unknown_in(program, route, step.place):
-                    problem = Problem("W470", message, hint, severity="warning")
+                    problem = build_problem("W470", message, hint, waive_if="the field is meant to be absent")
                     yield self._config.locate((*step.place, step.component.name), problem, None)
 
     def unknown_in(self, program: ExpressionProgram, route: RouteSpec, place: Place) -> Iterator[Unknown]:

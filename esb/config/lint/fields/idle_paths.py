@@ -88,7 +88,9 @@ class IdlePaths:
             hint = f'add "{found.meant}", which hides that field at any depth'
             if not found.meant or found.meant.isdecimal() or "*" in found.meant:
                 hint = "write the name of the field, or give the field a class in a contract"
-            self._diagnostics.warn(("bus", "hide", index), "W956", message, hint)
+            self._diagnostics.block(
+                ("bus", "hide", index), "W956", message, hint, waive_if="the field really has this name"
+            )
 
     def _check_login(self, auth: AuthSpec) -> None:
         for text in auth.call.fields:
@@ -166,7 +168,9 @@ class IdlePaths:
         if found.meant and "*" in text.split("."):
             hint += " if the star means the items of a list"
             hint += ". If it means any field, write the name of that field in its place"
-        self._diagnostics.warn(place, "W956", message_prefix(place) + message, hint)
+        self._diagnostics.block(
+            place, "W956", message_prefix(place) + message, hint, waive_if="the field really has this name"
+        )
 
 
 def _names_of(codec: ComponentSpec) -> FormatNames:

@@ -44,7 +44,7 @@ class ShapedBody(Struct, frozen=True):
             if amount is not None:
                 message = f"the shape declares {spelling(amount)} as a string, so 6.00 and 6.0000 differ"
                 hint = f"write decimal({spelling(amount)}), or string({spelling(amount)}) for a code"
-                yield Advice("W443", message, hint, node.start)
+                yield Advice("W443", message, hint, node.start, waive_if="the type of the shape is right")
             elif sides and node.name in _BY_POSITION and sides[0][1].type == "int":
                 yield _lost_zeros(sides[0][0])
             elif len(sides) == 2 and node.name == "+" and meaning_of_plus(*node.arguments) == "texts":
@@ -87,7 +87,12 @@ def written_in_two_forms(name: str) -> Advice:
     hint = (
         'write arrays = "shape" at the read, or name its path in arrays. To keep the present result write arrays = []'
     )
-    return Advice("W445", f"{name} may repeat, and is written as a list only if it occurs several times", hint)
+    return Advice(
+        "W445",
+        f"{name} may repeat, and is written as a list only if it occurs several times",
+        hint,
+        waive_if="the receiver takes both forms",
+    )
 
 
 def written_as_text(column: str) -> Advice:
@@ -95,12 +100,23 @@ def written_as_text(column: str) -> Advice:
     format with numbers of its own.
     """
     message = f"the shape declares the amount in {column} as a string, so it stays a string with a decimal point"
-    return Advice("W443", message, 'write decimal(x) or string(x), or give it the type "decimal" or "text" in types')
+    return Advice(
+        "W443",
+        message,
+        'write decimal(x) or string(x), or give it the type "decimal" or "text" in types',
+        waive_if="the type of the shape is right",
+    )
 
 
 def _lost_zeros(node: Any) -> Advice:
     message = f"the shape declares {spelling(node)} as a number, so it loses its leading zeros: 0100 is 100"
-    return Advice("W443", message, 'give it the type "text" or "int" in types of the read', node.start)
+    return Advice(
+        "W443",
+        message,
+        'give it the type "text" or "int" in types of the read',
+        node.start,
+        waive_if="the type of the shape is right",
+    )
 
 
 def _unequal_amount(sides: list[tuple[Any, Shape]]) -> Any:

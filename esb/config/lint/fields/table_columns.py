@@ -12,7 +12,6 @@ from esb.config.lint.fields.edited_paths import Advice
 from esb.config.lint.fields.fields_read import fields_read
 from esb.config.model import Config
 from esb.config.specs.components import Place, StepSpec
-from esb.config.toml.answers import offer_waiver, waiver_answer
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
 from esb.expressions.syntax.syntax_tree import Call, Constant, Macro, Select, walk
 from esb.message.trees.tree_path import TreePath
@@ -94,8 +93,7 @@ def report_missing(found: Advice, tree: Any, place: Place, diagnostics: Diagnost
     message = message_prefix(place) + found.message
     offset = None if is_template else found.offset
     if any(map(_tolerates_absence, walk(tree))):
-        waiver = waiver_answer(found.code, place, "if the column is optional")
-        diagnostics.block(place, found.code, message, offer_waiver(found.hint, waiver), offset=offset)
+        diagnostics.block(place, found.code, message, found.hint, offset=offset, waive_if="the column is optional")
     else:
         diagnostics.warn(place, found.code, message, found.hint, offset=offset)
 

@@ -21,7 +21,7 @@ from esb.config.sections.unavailable import each_of_step, protects_fields
 from esb.config.specs.components import ComponentSpec, Place, StepSpec
 from esb.config.specs.routes import RecipientSpec, RouteSpec
 from esb.config.ways import steps_of, with_linked_targets
-from esb.errors import EsbError, Problem, join_first
+from esb.errors import EsbError, Problem, build_problem, join_first
 from esb.message.shapes.walks import places_of
 from esb.plugin.option_types import Template
 from esb.plugin.remote_steps import requested_route
@@ -64,7 +64,9 @@ class UnencryptedFields:
     def _warning(self, place: Place, target: str, labels: Sequence[str]) -> Problem:
         message = f'{place[0]} "{place[1]}": target "{target}" gets {join_first(labels, MAX_NAMED_FIELDS)}'
         hint = "use TLS, or tokenize, encrypt, hash or remove such fields before they are sent"
-        return self._config.locate(place, Problem("W680", f"{message} without TLS", hint, severity="warning"))
+        return self._config.locate(
+            place, build_problem("W680", f"{message} without TLS", hint, waive_if="the way is encrypted by other means")
+        )
 
     def _follow_route(self, route: RouteSpec | None, state: Classified, through: tuple[str, ...]) -> None:
         if route is None or route.name in through:

@@ -208,7 +208,7 @@ class UnsentValues:
             subject = ", ".join(f"body.{name}" for name in unused) or "this body"
             message = f"{message_prefix(place)}esb never sends {subject} to {' or '.join(sorted(use.targets))}"
             hint = "use it in a placeholder or parameter of the target, or remove it"
-            self._diagnostics.warn(place, "W822", message, hint)
+            self._diagnostics.block(place, "W822", message, hint, waive_if="the target needs no such value")
 
 
 def _is_plain(step: StepSpec) -> bool:

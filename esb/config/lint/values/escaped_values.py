@@ -34,7 +34,8 @@ def check_escaped_values(
             trees[value.place].append(Constant(start=0, end=0, value=value.value))
     for place, pattern in dict.fromkeys(_escaped_places(config, components)):
         for found in (found for tree in trees[place] for found in double_escapes(tree, pattern)):
-            diagnostics.warn(place, found.code, message_prefix(place) + found.message, found.hint)
+            message = message_prefix(place) + found.message
+            diagnostics.block(place, found.code, message, found.hint, waive_if=found.waive_if)
 
 
 def _escaped_places(config: Config, components: Sequence[ComponentSpec]) -> Iterator[tuple[Place, str]]:

@@ -74,7 +74,13 @@ def _size_advice(
     repetition = rules.repetition(*names[-2:]) if is_field and rules.repetition is not None else ""
     if is_element or repetition == "texts" or (repetition == "values" and is_length(compared)):
         message = f"size({text}) can count the characters of a single string, but repetitions when the field repeats"
-        yield Advice("W752", message, size_hint(text), node.start)
+        yield Advice(
+            "W752",
+            message,
+            size_hint(text),
+            node.start,
+            waive_if="the field never repeats, and you mean its characters or names",
+        )
 
 
 def _text_or_list_advice(node: Call, names: Names) -> Advice:
@@ -83,14 +89,26 @@ def _text_or_list_advice(node: Call, names: Names) -> Advice:
     call = "reverse()" if function == "reverse" else "indexOf(...)"
     hint = letters_hint(text, call)
     message = f"{function}() may mean the characters of {text}, or its repetitions"
-    return Advice("E440" if function == "reverse" else "W752", message, hint, node.start)
+    return Advice(
+        "E440" if function == "reverse" else "W752",
+        message,
+        hint,
+        node.start,
+        waive_if="the field never repeats, and you mean its characters or names",
+    )
 
 
 def _loop_advice(node: Macro, names: Names, variables: Iterable[str], *, is_element: bool) -> Iterator[Advice]:
     text = spelling(node.operand)
     if is_element and only_copies(node):
         message = f"this lists the field names if {text} comes once, but its elements when it repeats"
-        yield Advice("W752", message, loop_hint(text), node.start)
+        yield Advice(
+            "W752",
+            message,
+            loop_hint(text),
+            node.start,
+            waive_if="the field never repeats, and you mean its characters or names",
+        )
     elif (
         node.name in LOOP_FORMS and node.name not in ("transformMap", *FOLDS) and depends_on_variable_name(node, names)
     ):
@@ -100,7 +118,13 @@ def _loop_advice(node: Macro, names: Names, variables: Iterable[str], *, is_elem
                 f"if {text} comes once, the name {node.variables[0]} decides whether the loop goes over its "
                 "fields or over a list of one"
             )
-            yield Advice("W752", message, loop_hint(text), node.start)
+            yield Advice(
+                "W752",
+                message,
+                loop_hint(text),
+                node.start,
+                waive_if="the field never repeats, and you mean its characters or names",
+            )
 
 
 def _parts_used_as_lists(node: Any) -> Iterator[Any]:
