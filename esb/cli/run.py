@@ -53,6 +53,7 @@ from esb.errors import ConfigError
 from esb.hooks import call_hook
 from esb.message.temporary_files import remove_abandoned_folders
 from esb.network.egress import enforce_egress
+from esb.plugin.activity import record_fatal_signal
 from esb.plugin.registry import Registry
 from esb.plugin.stragglers import GIVE_UP_S
 from esb.plugin.thread_shares import SharedThreads
@@ -268,6 +269,7 @@ async def _run_bus(
         log.warning("the bus starts although it does not pass its rules: %s", problem)
 
     def prepare(bus: Bus) -> None:
+        record_fatal_signal(bus.store.inflight.fault_file)
         log_written_names(lambda: bus.config.names)
         set_files_notice(bus, notice)
         bus.tasks.start(_refuse_messages_after(stopping, bus), "stop")

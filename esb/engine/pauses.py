@@ -19,9 +19,10 @@ from esb.engine.ingress.source_runner import SourceState
 from esb.engine.peers import GroupNotice, PauseStore
 from esb.engine.register.saved_positions import LEFT_BEHIND
 from esb.engine.routing.component_services import BusServices
-from esb.engine.store import restored_copy
+from esb.engine.store import crash_history, restored_copy
 from esb.engine.store.pause_table import past_pauses, read_pauses
 from esb.engine.store.records import StoredPause
+from esb.engine.store.sqlite.inflight_journal import mark_route
 from esb.engine.store.store import Store
 from esb.errors import Closing, StoreError
 from esb.message.causes import Cause
@@ -47,6 +48,10 @@ async def _wait_for_commit(writes: Sequence[object], result: str) -> None:
             await asyncio.shield(write)
     except StoreError as error:
         raise StoreError(f"{result}, but only until the next start: {error}", code=error.code) from error
+
+
+def _name_as_suspect(scope: str, name: str) -> int | str:
+    return mark_route(name) if scope == "route" else name
 
 
 class Pauses:
@@ -95,13 +100,28 @@ class Pauses:
         owner, _, seconds = place.read_text().partition("\n")
         scope, _, name = owner.partition(" ")
         reason = f"its code ran for {seconds} s and could not be stopped, so the process was ended"
-        log.error("%s is paused: %s", owner, reason, extra={"component": owner})
-        await self._store.pauses.set_pause(scope, name, reason=reason, by="bus")
+        await self._pause_culprit(scope, name, reason)
         place.unlink()
+
+    async def _pause_after_crashes(self) -> None:
+        """Pauses the routes and targets whose changing messages keep crashing the process (R15)."""
+        culprits = await self._store.read(crash_history.find_culprits, self._started)
+        for scope, name in self._active_parts():
+            crashes = culprits.get((scope, _name_as_suspect(scope, name)))
+            if crashes is not None:
+                reason = f"M295 the process died {crashes} times in a row with different messages of this {scope}"
+                await self._pause_culprit(scope, name, reason)
+
+    async def _pause_culprit(self, scope: str, name: str, reason: str) -> None:
+        """Pauses a route or a target that has ended the process, until an operator resumes it."""
+        log.error("%s %s is paused: %s", scope, name, reason, extra={"component": f"{scope} {name}"})
+        await self._store.pauses.set_pause(scope, name, reason=reason, by="bus")
+        await self._store.write(partial(crash_history.forget_culprit, scope=scope, name=_name_as_suspect(scope, name)))
 
     async def restore(self) -> None:
         """Applies the pauses of the configuration and of the last run. Call it before anything starts."""
         await self._pause_after_hang()
+        await self._pause_after_crashes()
         await self.connections.restore_past()
         past = await self._store.query(past_pauses)
         for lane in self._lanes.values():

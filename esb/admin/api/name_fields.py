@@ -26,7 +26,9 @@ from msgspec import Struct
 
 from esb.message.part_names import Names
 
-ROUTE_COMPONENTS: Final = frozenset({"route", "source", "drift", "guess", "review", "subscription", "requests"})
+ROUTE_COMPONENTS: Final = frozenset(
+    {"route", "source", "drift", "guess", "review", "subscription", "requests", "crash"}
+)
 """The kinds of components that belong to one route, as in `drift.orders`."""
 
 

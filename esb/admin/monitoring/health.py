@@ -12,6 +12,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.held.troubles import describe_code
 from esb.admin.monitoring.client_certificates import certificate_information, certificate_problems
 from esb.admin.monitoring.concurrency_limits import ConcurrencyLimits
+from esb.admin.monitoring.crash_problems import list_crash_problems
 from esb.admin.monitoring.notice_entries import notice_information, notice_problems
 from esb.admin.monitoring.private_folders import private_folder_problems
 from esb.admin.monitoring.source_problems import (
@@ -119,6 +120,7 @@ async def list_problems(control: ControlBus) -> list[ProblemJson]:
         *await overdue_problems(control.config, control.query, control.current_time),
         *await _disk_config_problems(control),
         *await notice_problems(control),
+        *await list_crash_problems(control),
         *_reading_problems(control),
         *occupancy_problems(control),
         *list_hanging_polls(control),

@@ -3,17 +3,20 @@ the clock."""
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import sqlite3
 import time
 from collections.abc import Collection, Mapping, Sequence
+from functools import partial
 from importlib.metadata import version
 from pathlib import Path
 
 from msgspec import Struct
 
 from esb.clock import Clock, SystemClock
-from esb.engine.store import restored_copy
+from esb.engine.store import crash_history, restored_copy
+from esb.engine.store.crash_history import Suspect
 from esb.engine.store.encryption import resealing
 from esb.engine.store.encryption.key_records import StoreKeys, read_keys
 from esb.engine.store.outbox import engine_queries, transitions
@@ -22,8 +25,17 @@ from esb.engine.store.outbox.transaction import RunTransaction, Transaction
 from esb.engine.store.parts import dividing, older_parts
 from esb.engine.store.sqlite import open_checks
 from esb.engine.store.sqlite.body_files import BodyFiles
-from esb.engine.store.sqlite.inflight_journal import InflightJournal, decode_row, encode_key, is_deadly
+from esb.engine.store.sqlite.inflight_journal import (
+    MAX_CRASHES,
+    NO_ROUTE,
+    InflightJournal,
+    decode_row,
+    encode_key,
+    is_deadly,
+    mark_route,
+)
 from esb.errors import StoreCorrupt, describe
+from esb.groups import group_pairs
 
 log = logging.getLogger("esb.store")
 
@@ -43,6 +55,8 @@ _COUNT_CRASH = """UPDATE delivery SET crashes = crashes + 1, maybe_sent = 1, not
 RETURNING id, crashes, batch, target"""
 _WITH_BATCH = """SELECT ? UNION SELECT id FROM delivery WHERE batch = ? AND batch <> ''
 AND state IN ('due', 'forwarded', 'parked', 'dead') AND target = ?"""
+_OF_DELIVERY = """SELECT d.target, m.route, d.state = 'parked' FROM delivery d JOIN message m ON m.id = d.message
+WHERE d.id = ? AND d.state IN ('due', 'parked')"""
 
 
 class StartReport(Struct, frozen=True, kw_only=True):
@@ -98,6 +112,9 @@ def begin_run(
     if not clean and db.execute("SELECT boot FROM node").fetchone()[0] not in (None, _boot_id()):
         count_crashes(transaction, (), [("machine", "")])  # the journal of the work in progress is not synced
         restored_copy.forget_questions(transaction)
+        crash_history.save_end(transaction, suspects=(), routes=())
+    elif not clean:
+        _save_end(transaction, journal)
     restored_copy.start_copy(transaction, folder)
     save_clock(transaction)
     db.execute("UPDATE node SET clean = 0, written_by = ?", (_VERSION,))
@@ -139,6 +156,43 @@ def _count_crashes(transaction: Transaction, journal: InflightJournal) -> int:
     if parked:
         log.error("%d deliveries are parked: the process died several times while they were sent", parked)
     return parked
+
+
+def _save_end(transaction: Transaction, journal: InflightJournal) -> None:
+    """Saves an unclean end with its suspects. A fault is blamed on a step rather than on a delivery, which mostly
+    waits.
+    """
+    in_steps = _list_suspect_routes(transaction, journal)
+    has_other_fault = journal.has_fault and not in_steps
+    rows = [decode_row(mark) for kind, mark in journal.left_over if kind == "delivery"]
+    deliveries = [(row, *found) for row in rows for found in transaction.db.execute(_OF_DELIVERY, (row,))]
+    by_target = group_pairs((target, (row, is_parked)) for row, target, _, is_parked in deliveries)
+    is_proven = has_other_fault and len(by_target) == 1
+    targets = [
+        Suspect(scope="target", name=name, blamed=frozenset(str(row) for row, parked in sent if parked or is_proven))
+        for name, sent in by_target.items()
+    ]
+    routes = {int(one.name) for one in in_steps if one.blamed or journal.has_fault}
+    if has_other_fault:
+        routes = {mark_route(route) for _, _, route, _ in deliveries} or {NO_ROUTE}
+    crash_history.save_end(transaction, suspects=[*in_steps, *targets], routes=routes)
+
+
+def _list_suspect_routes(transaction: Transaction, journal: InflightJournal) -> list[Suspect]:
+    """Returns the routes that had a message in a step. Call it after the crash has been counted."""
+    counts = _read_crashes(transaction.db, transaction.now)
+    by_route = group_pairs((step.route, (item, step)) for item, step in journal.left_in_steps.items())
+    is_proven = journal.has_fault and len(by_route) == 1
+    suspects = []
+    for route, items in by_route.items():
+        least = 1 if len(items) == 1 else MAX_CRASHES  # a route with several messages at once is not quiet
+        repeated = [key for (kind, key), step in items if counts[kind, key.hex()] >= max(step.blamed_from, least)]
+        blamed = [key for (_, key), _ in items] if is_proven else repeated
+        is_receiving = any(step.is_receiving for _, step in items)
+        suspects.append(
+            Suspect(scope="route", name=route, blamed=frozenset(map(bytes.hex, blamed)), is_receiving=is_receiving)
+        )
+    return suspects
 
 
 def _clock_jump(db: sqlite3.Connection, clock: Clock) -> float:
@@ -230,6 +284,11 @@ class Crashes:
             return 0
         return self._counts.get((kind, encode_key(key).hex()), 0)
 
+    def note_refusal(self, route: str) -> None:
+        """Queues the notice that a message of this route was refused because of its crashes."""
+        saving = self._write(partial(crash_history.save_refusal, route=mark_route(route)))
+        asyncio.ensure_future(saving).add_done_callback(_log_unsaved_refusal)
+
     def is_before_crash(self, at: float) -> bool:
         """Whether the last run crashed, and the time `at` is before the start of this run."""
         return not self._was_clean and at <= self._opened_at
@@ -243,3 +302,8 @@ class Crashes:
 
         if self._counts.pop(item, None) is not None:
             await self._write(delete)
+
+
+def _log_unsaved_refusal(saving: asyncio.Future[None]) -> None:
+    if not saving.cancelled() and saving.exception() is not None:
+        log.error("the notice of a refused message could not be saved: %s", saving.exception())

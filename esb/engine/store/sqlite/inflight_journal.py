@@ -15,18 +15,19 @@ import logging
 import mmap
 import os
 import struct
+import zlib
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from pathlib import Path
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 from esb.config.durable_write import as_disk_error
-from esb.plugin.activity import Activity, record_fatal_signal
+from esb.plugin.activity import Activity
 
 log = logging.getLogger("esb.store")
 R = TypeVar("R")
 
 _HEAD = struct.Struct("<8sqq8x")
-_SLOT = struct.Struct("<B7x16s8x")
+_SLOT = struct.Struct("<BB?xI16s8x")
 _ROW_SLOT = struct.Struct("<B7xQ16x")
 _MAGIC = b"esbring1"
 SLOTS = 8192
@@ -42,7 +43,28 @@ _SLOT_BYTES = _SLOT.size
 _EMPTY = b"\0" * _SLOT_BYTES
 _FIRST_BYTES = _HEAD.size + SLOTS * _SLOT_BYTES
 
+NO_ROUTE = 0
+
 Under = tuple[str, str]
+
+
+class InStep(NamedTuple):
+    """Says of an item in the journal that it is a message in the steps of a route."""
+
+    route: int = NO_ROUTE
+    """Its `mark_route`."""
+    blamed_from: int = 0
+    """The number of unclean ends during this item from which they are no chance."""
+    is_receiving: bool = False
+    """The message is not stored yet."""
+
+
+NOT_IN_STEP = InStep()
+
+
+def mark_route(route: str) -> int:
+    """Returns the number that stands for a route in the journal."""
+    return zlib.crc32(route.encode())
 
 
 def encode_key(key: int | str | bytes) -> bytes:
@@ -53,17 +75,18 @@ def encode_key(key: int | str | bytes) -> bytes:
     return hashlib.blake2b(data, digest_size=16).digest()
 
 
-def encode_entry(kind: str, key: int | str | bytes) -> bytes:
-    """Returns the bytes of the journal's slot for an item in progress: its kind and its key."""
-    return _SLOT.pack(_KIND_NUMBERS[kind], encode_key(key))
+def encode_entry(kind: str, key: int | str | bytes, step: InStep = NOT_IN_STEP) -> bytes:
+    """Returns the bytes of the journal's slot for an item in progress."""
+    return _SLOT.pack(_KIND_NUMBERS[kind], step.blamed_from, step.is_receiving, step.route, encode_key(key))
 
 
 class InflightJournal:
     """Records the work in progress in a memory-mapped file, so that the next start can tell what may have caused a
     crash.
 
-    `left_over` are the slots that were in use when it was opened, as (kind, key). `make_room` frees space when the file
-    cannot grow, and returns whether it did. Raises OSError on a full disk.
+    `left_over` are the slots that were in use when it was opened, as (kind, key). `left_in_steps` has those that were
+    in a route's steps. `make_room` frees space when the file cannot grow, and returns whether it did. Raises
+    OSError on a full disk.
     """
 
     def __init__(self, path: Path, make_room: Callable[[], bool] = lambda: False) -> None:
@@ -81,13 +104,14 @@ class InflightJournal:
             os.close(file)
             raise
         self.fault_file = path.with_name("last-fault")
-        self._has_fault = self.fault_file.exists() and self.fault_file.stat().st_size > 0
+        self.has_fault = self.fault_file.exists() and self.fault_file.stat().st_size > 0
         self.left_over: list[tuple[str, bytes]] = []
+        self.left_in_steps: dict[tuple[str, bytes], InStep] = {}
         self.committed = (0, 0)
         magic, *numbers = _HEAD.unpack_from(self._map, 0)
         if has_slots and magic == _MAGIC:
             self.committed = (numbers[0], numbers[1])
-            self.left_over = self._read()
+            self._read_left_over()
         self._free: list[int] = []
 
     def reset(self) -> None:
@@ -95,7 +119,7 @@ class InflightJournal:
         _HEAD.pack_into(self._map, 0, _MAGIC, *self.committed)
         self._map.resize(_FIRST_BYTES)
         self._map[_HEAD.size :] = bytes(SLOTS * _SLOT.size)
-        if self._has_fault:
+        if self.has_fault:
             log.error("the last process was ended by a fault:\n%s", self.fault_file.read_text(errors="replace"))
             self.fault_file.unlink()
         self._free = list(reversed(range(_HEAD.size, _FIRST_BYTES, _SLOT_BYTES)))
@@ -116,13 +140,15 @@ class InflightJournal:
         self._map.resize(end + added)
         self._free += reversed(range(end, end + added, _SLOT_BYTES))
 
-    def _read(self) -> list[tuple[str, bytes]]:
-        slots = range(_HEAD.size, len(self._map) - _SLOT_BYTES + 1, _SLOT_BYTES)
-        entries = (_SLOT.unpack_from(self._map, slot) for slot in slots)
-        found = [(KINDS[kind], mark) for kind, mark in entries if 0 < kind < len(KINDS)]
-        if self._has_fault:  # the code of a delivery may run in a thread that nobody watches
-            found += [("active", mark) for kind, mark in found if kind in ("delivery", "claim")]
-        return found
+    def _read_left_over(self) -> None:
+        for slot in range(_HEAD.size, len(self._map) - _SLOT_BYTES + 1, _SLOT_BYTES):
+            kind, blamed_from, is_receiving, route, mark = _SLOT.unpack_from(self._map, slot)
+            if 0 < kind < len(KINDS):
+                self.left_over.append((KINDS[kind], mark))
+                if blamed_from:
+                    self.left_in_steps[KINDS[kind], mark] = InStep(route, blamed_from, is_receiving)
+        if self.has_fault:  # the code of a delivery may run in a thread that nobody watches
+            self.left_over += [("active", mark) for kind, mark in self.left_over if kind in ("delivery", "claim")]
 
     def enter(self, kind: str, key: int | str | bytes) -> int:
         """Records that something begins; returns the slot for `leave`. Takes a microsecond, unless the file grows."""
@@ -173,9 +199,9 @@ class InflightJournal:
         """Whether an item is in progress, for admin queries."""
         return self._map.find(encode_entry(kind, key), _HEAD.size) >= 0
 
-    def track(self, kind: str, key: int | str | bytes) -> InflightBlock:
+    def track(self, kind: str, key: int | str | bytes, step: InStep = NOT_IN_STEP) -> InflightBlock:
         """Records something as in progress during the block."""
-        return InflightBlock(self, kind, key)
+        return InflightBlock(self, encode_entry(kind, key, step))
 
     async def watch(self, keys: Sequence[int | str], attempt: Callable[[], Awaitable[R]]) -> R:
         """Runs an attempt, and records its deliveries as `active` whenever they do more than wait."""
@@ -187,7 +213,6 @@ class InflightJournal:
             for slot, entry in zip(slots, entries, strict=True):
                 self._map[slot : slot + _SLOT_BYTES] = entry if is_active else _EMPTY
 
-        record_fatal_signal(self.fault_file)
         try:
             return await Activity(report).watch(attempt)
         finally:
@@ -211,16 +236,15 @@ class InflightJournal:
 class InflightBlock:
     """A context manager that records one item as in progress while its block runs."""
 
-    __slots__ = ("_journal", "_key", "_kind", "_slot")
+    __slots__ = ("_entry", "_journal", "_slot")
 
-    def __init__(self, journal: InflightJournal, kind: str, key: int | str | bytes) -> None:
+    def __init__(self, journal: InflightJournal, entry: bytes) -> None:
         self._journal = journal
-        self._kind = kind
-        self._key = key
+        self._entry = entry
         self._slot = 0
 
     def __enter__(self) -> None:
-        self._slot = self._journal.enter(self._kind, self._key)
+        self._slot = self._journal.enter_encoded(self._entry)
 
     def __exit__(self, *error: object) -> None:
         self._journal.leave(self._slot)
