@@ -129,6 +129,7 @@ ENDS: dict[str, tuple[list[End], list[int], list[int]]] = {
     "many kills": ([{}] * MAX_KILLS, [NO_ROUTE], []),
     "kills under load": (each(BUSY, "abcde"), [], []),
     "kills of a first wave of messages": ([{f"a{n}": QUIET, f"b{n}": QUIET} for n in range(3)], [], []),
+    "kills while other routes work": ([{name: QUIET, name * 2: OTHER} for name in "abc"], [], []),
     "one end in a quiet route": (each(QUIET, "a"), [ORDERS_MARK], []),
     "one fault under load": (each(BUSY, ["!a"]), [ORDERS_MARK], []),
     "one message": (each(QUIET, "aaa"), [ORDERS_MARK], []),

@@ -183,9 +183,9 @@ def _list_suspect_routes(transaction: Transaction, journal: InflightJournal) -> 
     counts = _read_crashes(transaction.db, transaction.now)
     by_route = group_pairs((step.route, (item, step)) for item, step in journal.left_in_steps.items())
     is_proven = journal.has_fault and len(by_route) == 1
+    least = 1 if len(journal.left_in_steps) == 1 else MAX_CRASHES  # a bus with several messages in steps is busy
     suspects = []
     for route, items in by_route.items():
-        least = 1 if len(items) == 1 else MAX_CRASHES  # a route with several messages at once is not quiet
         repeated = [key for (kind, key), step in items if counts[kind, key.hex()] >= max(step.blamed_from, least)]
         blamed = [key for (_, key), _ in items] if is_proven else repeated
         is_receiving = any(step.is_receiving for _, step in items)

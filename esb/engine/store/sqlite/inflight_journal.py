@@ -40,6 +40,7 @@ KINDS = ("", "delivery", "claim", "body", "member", "active")
 """`active` is a delivery whose code runs. Only a delivery that was under way in two crashes gets this slot."""
 _KIND_NUMBERS = {name: number for number, name in enumerate(KINDS)}
 _SLOT_BYTES = _SLOT.size
+_KEY_OFFSET = 8
 _EMPTY = b"\0" * _SLOT_BYTES
 _FIRST_BYTES = _HEAD.size + SLOTS * _SLOT_BYTES
 
@@ -197,7 +198,12 @@ class InflightJournal:
 
     def is_inflight(self, kind: str, key: int | str | bytes) -> bool:
         """Whether an item is in progress, for admin queries."""
-        return self._map.find(encode_entry(kind, key), _HEAD.size) >= 0
+        mark = encode_key(key)
+        at = _HEAD.size
+        while (at := self._map.find(mark, at + 1)) >= 0:
+            if at % _SLOT_BYTES == _KEY_OFFSET and self._map[at - _KEY_OFFSET] == _KIND_NUMBERS[kind]:
+                return True
+        return False
 
     def track(self, kind: str, key: int | str | bytes, step: InStep = NOT_IN_STEP) -> InflightBlock:
         """Records something as in progress during the block."""
