@@ -122,7 +122,7 @@ def format_type(kind: Any) -> str:
         return _UNITS[kind]
     origin = get_origin(kind)
     if origin is Literal:
-        return " or ".join(f"`{_escape(item)}`" for item in get_args(kind))
+        return " or ".join("`false`" if item is False else f"`{_escape(item)}`" for item in get_args(kind))
     if origin in (typing.Union, types.UnionType):
         return " or ".join(dict.fromkeys(filter(None, (format_type(item) for item in get_args(kind)))))
     if origin in (tuple, list):

@@ -21,7 +21,6 @@ if TYPE_CHECKING:
     from esb.cli.service_manager import ServiceManager
     from esb.config.model import Config
     from esb.engine.cluster import Workers
-    from esb.engine.routing.component_services import BusServices
 
 Finding = dict[str, str]
 
@@ -44,8 +43,6 @@ class DoctorChecks(Struct, frozen=True, kw_only=True):
     always: Callable[[Config], Sequence[Finding]]
     while_running: Callable[[Config], Sequence[Finding]] = lambda config: ()
     """May ask the bus, and raise the errors of that request."""
-    plain_remotes: Callable[[Config, BusServices], Sequence[str]] = lambda config, services: ()
-    """The settings with which other machines are called without TLS."""
 
 
 async def _announce_nothing(config: Config) -> None:

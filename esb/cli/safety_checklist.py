@@ -9,10 +9,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from esb.cli.cli_part import list_doctor_checks
 from esb.clock import SystemClock
 from esb.config.file_paths import LOCAL_ADMIN
-from esb.config.lint.remotes import escapes_egress, remotes_of
+from esb.config.lint.plain_logins import list_links
+from esb.config.lint.remotes import escapes_egress
 from esb.config.model import Config
 from esb.config.open_ports import is_reachable, list_open_ports
 from esb.config.rules import find_rules
@@ -24,7 +24,6 @@ from esb.engine.store.encryption.key_records import NO_KEY, read_keys
 from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import EsbError
-from esb.network.addresses import is_loopback
 from esb.network.tls import Tls
 from esb.plugin.registry import Registry
 
@@ -69,7 +68,7 @@ def find_gaps(config: Config, registry: Registry) -> dict[str, list[str] | None]
         "limits": (f"route.{port.route}" for port in ports if not port.source.limit_policies) if ports else None,
         "TLS for people": [bus.admin] if is_admin_plain else [],
         "personal logins": ["admin_key does not show who acts"] if has_admin_port and bus.admin_key else [],
-        "TLS to other systems": _plain_remotes(config, BusServices(config, registry, SystemClock())),
+        "TLS to other systems": _plain_remotes(config, registry),
         "egress": _NOT_SET if bus.egress is None else _beyond_egress(config),
         "signed journal": () if bus.audit_key else _NOT_SET,
         "alert for refused logins": () if has_alert else _NOT_SET if ports or has_admin_port else None,
@@ -88,13 +87,11 @@ def _readable_stores(data: Path) -> Iterator[str]:
                 yield f"{folder} is not converted yet"
 
 
-def _plain_remotes(config: Config, services: BusServices) -> Iterator[str]:
-    """Yields the places of the configuration that call another machine without TLS."""
-    for spec in _adapters(config):
-        if any(not (item.is_encrypted or is_loopback(item.host)) for item in remotes_of(spec, services.context)):
-            yield ".".join(map(str, spec.place[:2]))
-    for checks in list_doctor_checks():
-        yield from checks.plain_remotes(config, services)
+def _plain_remotes(config: Config, registry: Registry) -> Iterator[str]:
+    """Yields the places of the configuration that call another machine without TLS, also in a trusted network."""
+    for link in list_links(config, registry, BusServices(config, registry, SystemClock()).context):
+        if link.exposes_messages:
+            yield f"[bus] {link.place[1]}" if link.place[0] == "bus" else ".".join(map(str, link.place[:2]))
 
 
 def _beyond_egress(config: Config) -> Iterator[str]:

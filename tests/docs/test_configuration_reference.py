@@ -172,6 +172,7 @@ BESIDE = {
     '[lookup.x]\ncsv = "partners.csv"\nkey = "name"\n{line}',
     "template.params": "[template.x]\nroute = {{}}\nparams = {{ folder = {{ {line} }} }}",
     "template.params type": '[template.x]\nroute = {{}}\nparams = {{ folder = {{ default = "1h", {line} }} }}',
+    "auth tls": '[auth.x]\njwks = "http://x/k"\nissuer = "i"\naudience = "a"\n{line}',
     "auth jwks": '[auth.x]\nissuer = "i"\naudience = "a"\n{line}',
     "auth issuer": '[auth.x]\njwks = "file:k"\naudience = "a"\n{line}',
     "auth audience": '[auth.x]\njwks = "file:k"\nissuer = "i"\n{line}',

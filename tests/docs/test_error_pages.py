@@ -15,6 +15,7 @@ from support.paths import ROOT
 from support.small_configs import WHOLE
 
 from esb.clock import SystemClock
+from esb.config.lint.plain_logins import find_plain_logins
 from esb.config.lint.trial_open import try_open_steps
 from esb.config.loader import load_with_problems
 from esb.config.rules import check_rules
@@ -68,7 +69,8 @@ def problems(folder: Path, page: str, text: str) -> list[Problem]:
 
     async def opened() -> list[Problem]:
         async with BusServices(table, REGISTRY, SystemClock()) as services:
-            return await try_open_steps(table, services.open)
+            services.open_auths()
+            return [*await try_open_steps(table, services.open), *find_plain_logins(table, REGISTRY, services.context)]
 
     return [*found, *asyncio.run(opened()), *check_rules(table, 0.0).problems]
 

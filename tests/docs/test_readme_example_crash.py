@@ -1,4 +1,4 @@
-"""The example of the README under kills of esb and of its broker: each order has one key at the API and one row in the
+"""The example of the README, with TLS, under kills of esb and of its broker: each order has one key at the API and one row in the
 file, with and without a `message_id` (R2)."""
 
 from __future__ import annotations
@@ -24,8 +24,9 @@ ORDER = "<Order><Id>{}</Id><Country>{}</Country><Total>12.50</Total></Order>"
 class Shop:
     """Publishes numbered orders for the example, and reads what has arrived."""
 
-    def __init__(self, broker, folder, *, has_ids, workers):
-        self.broker = broker
+    def __init__(self, guarded, folder, *, has_ids, workers):
+        self.guarded = guarded
+        self.broker = guarded.node
         self.has_ids = has_ids
         self.queue = f"orders{uuid4().hex[:10]}"
         self.api = Peer()
@@ -34,10 +35,9 @@ class Shop:
 
     async def set_up(self, queue_type):
         text = re.search(r"```toml\n(.*?)```", README.read_text(), re.DOTALL)[1]
-        text = replace_present(text, "mq.example.org", f"127.0.0.1:{self.broker.port}")
+        text = self.guarded.in_place_of("amqps://mq.example.org", text)
         text = replace_present(text, "https://erp.example.org", self.api.address)
         text = replace_present(text, 'queue = "orders"', f'queue = "{self.queue}"')
-        text = replace_present(text, 'user = "esb"', 'user = "guest"')
         self.bus.table.write_text(text)
         async with channel(self.broker) as made:
             await made.declare_queue(self.queue, durable=True, arguments={"x-queue-type": queue_type})
@@ -109,9 +109,9 @@ MANY = (["esb", "esb", "broker", "esb", "esb"], 960)
     ],
 )
 async def test_each_order_has_one_key_at_the_api_and_one_row_in_the_file(
-    broker, tmp_path, has_ids, queue_type, workers, victims, orders
+    broker, guarded, tmp_path, has_ids, queue_type, workers, victims, orders
 ):
-    shop = Shop(broker, tmp_path, has_ids=has_ids, workers=workers)
+    shop = Shop(guarded, tmp_path, has_ids=has_ids, workers=workers)
     await shop.set_up(queue_type)
     async with shop.api.serving(), shop.bus.running():
         for victim in victims:

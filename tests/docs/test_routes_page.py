@@ -17,7 +17,7 @@ from support.documents import Command, Neighbour, Reader, blocks, reading
 from support.paths import ROOT
 from support.ports import free_port
 from support.servers.databases import sqlite_file
-from support.servers.rabbit import Rabbit
+from support.servers.tls_rabbit import Guarded
 from support.small_configs import registry
 from support.smtp_server import smtp_server
 from support.waiting import block_until
@@ -189,10 +189,11 @@ def running(folder: Path, text: str) -> Iterator[Reader]:
 
 
 @contextmanager
-def routing(folder: Path, text: str, broker: Rabbit, *orders: str) -> Iterator[tuple[Reader, Neighbour]]:
+def routing(folder: Path, text: str, guarded: Guarded, *orders: str) -> Iterator[tuple[Reader, Neighbour]]:
     """A bus with these orders in its queue, and the API behind its target `erp`."""
+    broker = guarded.node
     asyncio.run(publish(broker, "orders", *(aio_pika.Message(order.encode()) for order in orders)))
-    text = text.replace("mq.example.org", f"127.0.0.1:{broker.port}").replace('user = "esb"', 'user = "guest"')
+    text = guarded.in_place_of("amqps://mq.example.org", text)
     try:
         with (
             Neighbour().there() as erp,
@@ -204,20 +205,21 @@ def routing(folder: Path, text: str, broker: Rabbit, *orders: str) -> Iterator[t
 
 
 @pytest.mark.rabbitmq
-def test_the_readme_sends_german_orders_as_json_and_the_others_as_csv(tmp_path: Path, broker: Rabbit) -> None:
+def test_the_readme_sends_german_orders_as_json_and_the_others_as_csv(tmp_path: Path, guarded: Guarded) -> None:
     order = "<Order><Id>{0}-1</Id><Country>{0}</Country><Total>12.50</Total></Order>"
-    with routing(tmp_path, README, broker, *map(order.format, ("DE", "FR", "IT"))) as (reader, erp):
+    with routing(tmp_path, README, guarded, *map(order.format, ("DE", "FR", "IT"))) as (reader, erp):
         see(reader, "cat out/export.csv", "id,country,total", "FR-1,FR,12.50", "IT-1,IT,12.50")
         block_until(lambda: erp.bodies)
         assert erp.bodies == [("/orders", b'{"id":"DE-1","country":"DE","total":12.50}')]
 
 
 @pytest.mark.rabbitmq
-def test_the_daily_file_has_the_orders_that_the_table_drops_or_parks(tmp_path: Path, broker: Rabbit) -> None:
+def test_the_daily_file_has_the_orders_that_the_table_drops_or_parks(tmp_path: Path, guarded: Guarded) -> None:
+    broker = guarded.node
     order = '<Order id="1"><Country>{}</Country><Line><Qty>2</Qty><Price>1.50</Price></Line></Order>'
     countries = ("DE", "CH", "XX", "FR")
     asyncio.run(publish(broker, "export"))
-    with routing(tmp_path, ORDERS, broker, *map(order.format, countries)) as (reader, erp):
+    with routing(tmp_path, ORDERS, guarded, *map(order.format, countries)) as (reader, erp):
         see(reader, "cat out/orders*.csv", "id,country,total", *(f"1,{country},3.00" for country in countries))
         see(reader, "esb held", "parked 1 orders ...")
         block_until(lambda: len(erp.bodies) == 2 and asyncio.run(waiting(broker, "export")) == 1)

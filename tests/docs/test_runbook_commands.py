@@ -121,7 +121,7 @@ document of another shop, no other environment and no library, a restore over th
 NOT_HERE = {
     "esb run": "the bus runs; every other test of documents begins with it",
     "esb run -f routes.toml": "the same",
-    "esb run --broker amqp://...": "needs a broker; tests/features/cluster and `make demo-rabbit` run it",
+    "esb run --broker amqps://...": "needs a broker; tests/features/cluster and `make demo-rabbit` run it",
     "esb run --workers 4": "tests/features/workers/test_workers.py runs it",
     "esb run --last-good": "has a test of its own below",
     "esb page": "this bus has no page; the tutorial types it",

@@ -121,7 +121,7 @@ LINTED = [
     ("W301", route(READ + '{MAP="small", into="body.a"}')),
     ("W306", route(READ + '{CHECK="order@1"}, {SET={"header.a"="\'b\'"}}, {KEEP="body.idd != 1", reason="r"}')),
     ("W309", route('{READ="json", indent=2}')),
-    ("W326", route("""{SET={"header.password"='"word"'}}""")),
+    ("E172", route("""{SET={"header.password"='"word"'}}""")),
     ("W327", route(READ + '{WRITE="CSV"}')),
     ("W368", route("", source='TIMER = "t", cron = "0 0 2 * * *"')),
     ("W603", route("", source='TOPIC = "nobody.publishes"')),

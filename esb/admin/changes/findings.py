@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from datetime import datetime
 
-from esb.admin.changes.trial_components import open_components
+from esb.admin.changes.trial_components import list_plain_logins, open_components
 from esb.clock import SystemClock
 from esb.config.head import bus_time_zone
 from esb.config.model import Config
@@ -27,13 +27,15 @@ async def require_answers(config: Config, registry: Registry) -> list[Problem]:
     return _judge([*written.warnings, *warnings], written)
 
 
-def require_table_answers(edited: Config, running: Config) -> None:
+async def require_table_answers(edited: Config, running: Config, registry: Registry) -> None:
     """Checks that the edit of a table brings no new blocking findings. Raises ConfigError with the new ones.
 
     After a rollback the running configuration may have others, which the editor of a table cannot answer.
     """
-    known = {(item.code, item.message) for item in running.warnings}
-    _judge([item for item in edited.warnings if (item.code, item.message) not in known], edited.written)
+    logins = await list_plain_logins(edited, registry)
+    known_logins = await list_plain_logins(running, registry) if logins else []
+    known = {(item.code, item.message) for item in (*running.warnings, *known_logins)}
+    _judge([item for item in (*edited.warnings, *logins) if (item.code, item.message) not in known], edited.written)
 
 
 def list_warnings(config: Config) -> list[Problem]:

@@ -1,100 +1,166 @@
-"""Finds the tokens and passwords that would go to another machine over HTTP without TLS."""
+"""The one rule for connections to another machine without TLS. Components declare their `Remote`s, and this decides."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, Final
+from collections.abc import Iterator, Mapping
+from typing import Any, Final, get_args
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.config.lint.order_gaps import written_keys
+from esb.config.lint.remotes import ContextOf, list_components, list_section_remotes, remotes_of
 from esb.config.model import Config
 from esb.config.passed_logins import listed_headers
 from esb.config.sections.option_values import leaves
+from esb.config.sections.tables.lookups import LookupOptions
 from esb.config.specs.components import ComponentSpec, Place
 from esb.config.specs.targets import TargetSpec
 from esb.config.toml.answers import waiver_answer
-from esb.config.toml.diagnostics import Diagnostics, message_prefix
-from esb.config.toml.writer import format_value
-from esb.errors import format_answers
+from esb.config.toml.diagnostics import message_prefix
+from esb.config.toml.structs import fields_of
+from esb.errors import Answer, Problem, as_blocking, format_answers
 from esb.expressions.secret_references import BRACED_REFERENCE, REFERENCE
+from esb.groups import first_of_each
 from esb.network.addresses import is_loopback
+from esb.network.tls import Tls
 from esb.plugin.declarations.remote import Remote
 from esb.plugin.option_types import Secret
-from esb.redaction import mask_login
+from esb.plugin.registry import Registry
+from esb.redaction import LOGIN_HEADERS
 
-_PLAIN_URL: Final = re.compile(r"(?:\S+ +)?(http://.+)", re.IGNORECASE)
-"""A URL without TLS, which may follow a method."""
+_PLAIN_URL: Final = re.compile(r"(?:\S+ +)?(http|amqp|mqtt|stomp|ftp|ws)://(.+)", re.IGNORECASE)
+"""A URL whose scheme gets TLS by an s. It may follow a method."""
 _VARIABLE_PORT: Final = re.compile(r":\{[^{}]*\}(?=/|$)")
-_ADDRESS_OPTIONS: Final = ("url", "registry", "endpoint")
-"""The options that have the address of a component, beside its main option."""
-_UNSENT_SECRETS: Final = frozenset({"sign", "verify", "tls", "proxy_login", "access_key", "secret_key"})
-"""The options whose secrets only sign a request, name its signer, or open the connection."""
-_LOGIN_HEADERS: Final = frozenset({"authorization", "x-api-key", "cookie"})
+_UNSENT_SECRETS: Final = frozenset({"tls", "proxy_login"})
+"""The options whose secrets only open the connection."""
+_BROKER: Final = ("bus", "broker")
+_TRUSTED: Final = "nobody else can read this network"
+_OWN_CA: Final = ('tls = { ca = "tls/ca.pem" }', "your own CA has signed it")
 
 
-def check_plain_logins(config: Config, diagnostics: Diagnostics, components: Sequence[ComponentSpec]) -> None:
-    """Reports W615 for each address with `http://` on another machine that gets a token or a password. `components`
-    has the formats, which may ask a registry.
+class Link(Struct, frozen=True):
+    """A connection that the configuration names. `place` is that of its address, `section` has the keys beside it, and
+    `spec` is None for the bus's own sections.
     """
-    codecs = [spec for spec in components if spec.component.kind == "codec"]
-    addresses = list(_addresses_of_sections(config))
-    for spec in (*config.adapters, *codecs):
-        plain = [(place, text) for place, text in _addresses_of(spec) if _is_plain(text)]
-        if plain and _sends_login(config, spec):
-            addresses += plain
-    for place, text in addresses:
-        if _is_plain(text):
-            _report(place, text, diagnostics)
+
+    place: Place
+    section: Mapping[str, Any]
+    remote: Remote
+    spec: ComponentSpec | None = None
+
+    @property
+    def plain_url(self) -> re.Match[str] | None:
+        """The scheme and the rest of the address, if that is a URL without TLS."""
+        return _PLAIN_URL.fullmatch(str(self.section.get(str(self.place[-1]))).strip())
+
+    @property
+    def is_plain(self) -> bool:
+        """Whether it may go to another machine without TLS."""
+        url = self.plain_url
+        host = self.remote.host or (Remote.of_url(f"//{_VARIABLE_PORT.sub('', url[2])}").host if url else "")
+        return not (self.remote.is_encrypted or is_loopback(host))
+
+    @property
+    def exposes_messages(self) -> bool:
+        """Whether others on the way can read the messages."""
+        return self.is_plain and not self.remote.hides_messages
+
+    @property
+    def tls_key(self) -> str:
+        """The key that accepts the lack of TLS if it is false."""
+        return "broker_tls" if self.place == _BROKER else "tls"
+
+    @property
+    def is_trusted(self) -> bool:
+        """Whether a line says that the network is trusted. For mail, the line that turns TLS off says so too."""
+        return any(self.section.get(key) is False for key in (self.tls_key, "starttls"))
 
 
-def _is_plain(text: Any) -> bool:
-    """Whether a value is a URL of another machine, without TLS."""
-    found = _PLAIN_URL.fullmatch(text.strip()) if isinstance(text, str) else None
-    return found is not None and not is_loopback(Remote.of_url(_VARIABLE_PORT.sub("", found[1])).host)
+def links_of(config: Config, spec: ComponentSpec, context_of: ContextOf) -> list[Link]:
+    """Returns the connections of a component. A plugin that declares none is judged by the URL beside its key."""
+    component = spec.component
+    section = written_keys(config, spec.place)
+    remotes = remotes_of(spec, context_of)
+    if component.calls is None and not component.trusted and (url := _PLAIN_URL.fullmatch(str(spec.main_value))):
+        remotes = [Remote.of_url(f"{url[1]}://{url[2]}")]
+    return [Link((*spec.place, remote.option or component.name), section, remote, spec) for remote in remotes]
 
 
-def _addresses_of(spec: ComponentSpec) -> Iterator[tuple[Place, Any]]:
-    options = dict(leaves(spec.options, all_fields=True))
-    if not options.get(("url",)):  # which replaces the address in a WSDL
-        yield (*spec.place, spec.component.name), spec.main_value
-    for name in _ADDRESS_OPTIONS:
-        yield spec.option_place((name,)), options.get((name,))
+def list_links(config: Config, registry: Registry, context_of: ContextOf) -> Iterator[Link]:
+    """Yields the connections of all components, and of the bus's own sections."""
+    for spec in list_components(config, registry):
+        yield from links_of(config, spec, context_of)
+    for place, remote in list_section_remotes(config):
+        if remote.host:  # the driver of a lookup takes a local socket otherwise
+            yield Link(place, written_keys(config, place[:-1]), remote)
 
 
-def _sends_login(config: Config, spec: ComponentSpec) -> bool:
-    """Whether the requests of a component have a token or a password. NTLM proves its password without sending it."""
-    of_format = dict(leaves(spec.options, all_fields=True)).get(("auth",))
-    auth = config.auth.get(getattr(spec, "auth", of_format) or "")
-    if auth is not None and auth.kind != "ntlm":
-        return True
-    if isinstance(spec, TargetSpec) and listed_headers(spec) & _LOGIN_HEADERS:
+def find_plain_logins(config: Config, registry: Registry, context_of: ContextOf) -> list[Problem]:
+    """Returns a blocking finding for each login that goes to another machine without TLS, unless a line accepts it."""
+    plain = (link for link in list_links(config, registry, context_of) if link.is_plain and not link.is_trusted)
+    exposed = (link for link in plain if _sends_login(config, link))
+    return [_report(config, link, context_of) for link in first_of_each(exposed, lambda link: link.place)]
+
+
+def _sends_login(config: Config, link: Link) -> bool:
+    """Whether a token or a password travels through the connection."""
+    if link.remote.option == "proxy" or link.place[-1] == "proxy":
+        return "proxy_login" in link.section
+    if link.spec is None:
+        return _section_sends_login(config, link)
+    spec = link.spec
+    if link.remote.login == "always" or (isinstance(spec, TargetSpec) and listed_headers(spec) & LOGIN_HEADERS):
         return True
     unsent = _UNSENT_SECRETS.union(spec.component.private_keys)
-    sent = (value for path, value in leaves(spec.options) if path[0] not in unsent)
-    return any(isinstance(value, Secret) or BRACED_REFERENCE.search(str(value)) for value in sent)
+    values = [value for path, value in leaves(spec.options) if path[0] not in unsent]
+    if any(BRACED_REFERENCE.search(str(value)) for value in values):
+        return True
+    auth = config.auth.get(str(link.section.get("auth")))
+    sends_auth = auth is not None and not auth.checks_callers and auth.kind != "ntlm"  # NTLM only proves its password
+    return link.remote.login == "secrets" and (sends_auth or any(isinstance(value, Secret) for value in values))
 
 
-def _addresses_of_sections(config: Config) -> Iterator[tuple[Place, Any]]:
-    """Yields the addresses to which the bus's own sections send a secret: for a login, an alert or a trace."""
-    for name, auth in config.auth.items():
-        if auth.kind in ("oauth2", "login"):
-            place = ("auth", name)
-            yield (*place, auth.kind), written_keys(config, place).get(auth.kind)
-    for place in (("bus", "tracing"), *(("notify", name) for name in config.channels)):
-        section = written_keys(config, place)
-        if _has_sent_secret(section):
-            yield from (((*place, key), section.get(key)) for key in ("otlp", "webhook", "url"))
+def _section_sends_login(config: Config, link: Link) -> bool:
+    """Whether a section of the bus logs in. A provider of logins always counts: whoever poses as it can forge them."""
+    if link.place == _BROKER:
+        return config.bus.broker_password is not None
+    if link.place[0] == "auth":
+        return True
+    if link.place[0] == "lookup":
+        return "sslmode=" not in link.section["url"]
+    return any(REFERENCE.search(str(value)) for path, value in leaves(dict(link.section)) if path[0] != "proxy")
 
 
-def _has_sent_secret(section: Mapping[str, Any]) -> bool:
-    return any(REFERENCE.search(str(value)) for path, value in leaves(section) if path[0] != "proxy")
+def _report(config: Config, link: Link, context_of: ContextOf) -> Problem:
+    server = link.remote.host or "the server"
+    message = f"{message_prefix(link.place)}{server} is reached without TLS, so others can read the login or pose as it"
+    secure = _list_tls_answers(link, context_of)
+    accepting = (f"{link.tls_key} = false", _TRUSTED)
+    if link.tls_key in link.section:  # it has the certificates for the server behind a proxy
+        accepting = waiver_answer("W615", link.place, _TRUSTED)
+    instruction = "write one of these" if secure else "give it an address with TLS, or add"
+    problem = Problem("W615", message, format_answers(instruction, [*secure, accepting]))
+    return config.locate(link.place, as_blocking(problem))
 
 
-def _report(place: Place, address: str, diagnostics: Diagnostics) -> None:
-    message = f"{message_prefix(place)}a token or password goes to another machine without TLS, so others can read it"
-    secure = re.sub("http://", "https://", mask_login(address), count=1, flags=re.IGNORECASE)
-    answers = [
-        (f"{place[-1]} = {format_value(secure)}", "in place of that line"),
-        waiver_answer("W615", place, "if nobody else can read this network"),
-    ]
-    diagnostics.block(place, "W615", message, format_answers("write one of these", answers))
+def _list_tls_answers(link: Link, context_of: ContextOf) -> list[Answer]:
+    """Returns the texts that turn TLS on for a connection."""
+    if url := link.plain_url:
+        return [(f"{url[1].lower()}s://", f"in place of {url[1]}://, with the server's port for TLS")]
+    if link.spec is not None and not _is_secured_by_option(link.spec, context_of):
+        return []
+    options = LookupOptions if link.spec is None else link.spec.component.options
+    declared = next(field.type for field in fields_of(options) if field.name == "tls")
+    types = {declared, *get_args(declared)}
+    answers = [("tls = true" if bool in types else "tls = {}", "the system trusts the server's certificate")]
+    return [*answers, _OWN_CA] if Tls in types else answers
+
+
+def _is_secured_by_option(spec: ComponentSpec, context_of: ContextOf) -> bool:
+    """Whether the option `tls` alone encrypts the connections of a component."""
+    if "tls" not in spec.options.__struct_fields__:
+        return False
+    secured = replace(spec, options=replace(spec.options, tls=Tls()))
+    return all(remote.is_encrypted for remote in remotes_of(secured, context_of))

@@ -10,7 +10,9 @@ from typing import Final
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
+from esb.config.lint.order_gaps import written_keys
 from esb.config.lint.trial_open import distinct_steps
 from esb.config.model import Config
 from esb.config.policies.alerts import PAGERDUTY_URL
@@ -53,10 +55,10 @@ def find_unlisted_hosts(config: Config, registry: Registry, context_of: ContextO
     problems = []
     named = [
         ((*spec.place, remote.option or spec.component.name), remote)
-        for spec in (*config.adapters, *_steps_and_codecs(config, registry))
+        for spec in list_components(config, registry)
         for remote in remotes_of(spec, context_of)
     ]
-    for place, remote in (*named, *_of_sections(config)):
+    for place, remote in (*named, *list_section_remotes(config)):
         if remote.host and not egress.allows(remote.host, remote.port):
             message = f"{message_prefix(place)}{remote} is not in [bus] egress"
             problems.append(config.locate(place, Problem("E680", message, f'add "{remote}" there, or correct it')))
@@ -85,7 +87,7 @@ class LoginUse(Struct, frozen=True):
 def list_login_uses(config: Config, registry: Registry, context_of: ContextOf) -> Iterator[LoginUse]:
     """Yields each use of a login or a secret for another system."""
     logins = config.raw_values.get("auth", {})
-    for spec in (*config.adapters, *_steps_and_codecs(config, registry)):
+    for spec in list_components(config, registry):
         auth = getattr(spec, "auth", None)
         own_logins: tuple[str, ...] = (auth,) if auth else ()
         named = [("auth", name) for name in own_logins]
@@ -96,7 +98,7 @@ def list_login_uses(config: Config, registry: Registry, context_of: ContextOf) -
         for remote in remotes:
             address = str(remote) if remote.host else _hash_address_settings(config, spec)
             yield from (LoginUse(spec.place[:2], *login, str(remote), address, own_logins) for login in named)
-    for place, remote in _of_sections(config):
+    for place, remote in list_section_remotes(config):
         section = config.raw_values[str(place[0])].get(place[1])
         own_logins = (str(place[1]),) if place[0] == "auth" else ()
         if own_logins and "auth" in section:  # a login call may itself log in
@@ -140,7 +142,9 @@ def escapes_egress(spec: ComponentSpec) -> bool:
     return component.calls is None and not component.trusted
 
 
-def _steps_and_codecs(config: Config, registry: Registry) -> Iterator[ComponentSpec]:
+def list_components(config: Config, registry: Registry) -> Iterator[ComponentSpec]:
+    """Yields all sources, targets and steps, and the formats that connect to a system."""
+    yield from config.adapters
     for _, step in distinct_steps(config):
         yield step
         if step.option("codec_options") is not None:
@@ -155,7 +159,7 @@ def _codec_of(step: StepSpec, registry: Registry) -> Iterator[ComponentSpec]:
         yield ComponentSpec(component=codec, options=options, place=step.place, folder=step.folder)
 
 
-def _of_sections(config: Config) -> Iterator[tuple[Place, Remote]]:
+def list_section_remotes(config: Config) -> Iterator[tuple[Place, Remote]]:
     """Yields each server that the bus's own sections name, such as `auth`, `notify` and the broker, with its place. An
     address in a secret is only checked at the connection.
     """
@@ -165,7 +169,9 @@ def _of_sections(config: Config) -> Iterator[tuple[Place, Remote]]:
             if key == "login":  # a method and a URL; a field of its body may have this name too
                 value = str(value).rpartition(" ")[2] if len(place) == 3 else ""
             if key in keys and "://" in str(value):
-                yield place, Remote.of_url(str(value))
+                remote = Remote.of_url(str(value))
+                asks_starttls = key in ("ldap", "smtp") and written_keys(config, place[:2]).get("starttls") is not False
+                yield place, replace(remote, is_encrypted=remote.is_encrypted or asks_starttls)
     scheme, _, rest = config.bus.broker.partition("://")
     for address in filter(None, re.split("[/?]", rest)[0].rpartition("@")[2].split(",")):
         yield ("bus", "broker"), Remote.of_url(f"{scheme}://{address}")
@@ -175,4 +181,5 @@ def _of_sections(config: Config) -> Iterator[tuple[Place, Remote]]:
     for place, value in leaves(config.raw_values.get("lookup"), ("lookup",)):
         if place[2:] == ("url",) and str(value).startswith(POSTGRES_PREFIXES):
             with suppress(ValueError):
-                yield from ((place, server) for server in postgres_servers(value))
+                has_tls = written_keys(config, place[:2]).get("tls", False) is not False
+                yield from ((place, replace(server, is_encrypted=has_tls)) for server in postgres_servers(value))

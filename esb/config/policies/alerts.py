@@ -113,6 +113,7 @@ class Channel(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     user: str | None = None
     password: Secret | None = None
     starttls: bool | None = None
+    tls: Literal[False] | None = None
     ca: str | None = None
     timeout: Duration = Duration(10)
 

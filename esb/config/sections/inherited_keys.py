@@ -143,7 +143,21 @@ def _taken_back(own: Mapping[str, Any], lent: Mapping[str, Any]) -> set[str]:
 def options_taking_false(adapter: Component[Any]) -> frozenset[str]:
     """The options for which `false` is a value, and may differ from the default."""
     options: type[msgspec.Struct] = adapter.options
-    return _fields_taking_false(options)
+    return _fields_taking_false(options) | answer_keys(adapter)
+
+
+def answer_keys(component: Component[Any]) -> frozenset[str]:
+    """Returns the keys that the bus itself reads if they are false.
+
+    Each component that may connect to a system takes `tls = false`, whichever options it has.
+    """
+    may_connect = component.calls is not None or not (component.trusted or component.kind in ("step", "codec"))
+    return frozenset({"tls"} if may_connect else ()) - _fields_taking_false(component.options)
+
+
+def without_answers(component: Component[Any], values: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns the keys of a section without a `tls = false` that is no option of its component."""
+    return {key: item for key, item in values.items() if item is not False or key not in answer_keys(component)}
 
 
 @lru_cache(256)

@@ -57,6 +57,7 @@ class ParseContext:
     defaults: Defaults
     names: DefinedNames
     base_folder: Path
+    is_stored: bool = False
     expressions: list[ExpressionText] = field(default_factory=list)
     inline_maps: dict[str, MapSpec] = field(default_factory=dict)
     incomplete: set[Place] = field(default_factory=set)

@@ -69,6 +69,7 @@ class Tracing(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     sample: Percent = Percent(1.0)
     headers: dict[str, str] = {}
     ca: str | None = None
+    tls: Literal[False] | None = None
 
 
 class BusSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
@@ -83,6 +84,7 @@ class BusSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     broker_ca: str | None = None
     broker_cert: str | None = None
     broker_key: str | None = None
+    broker_tls: Literal[False] | None = None
     homes: bool | None = None
     http: str = "127.0.0.1:8080"
     admin: str = ""

@@ -170,7 +170,8 @@ class StructValidator:
             )
         elif text.startswith("Invalid enum value"):
             choices = _union_members(kind)
-            words = [str(word) for it in choices if typing.get_origin(it) is typing.Literal for word in it.__args__]
+            allowed = [word for it in choices if typing.get_origin(it) is typing.Literal for word in it.__args__]
+            words = ["false" if word is False else str(word) for word in allowed]
             hint = suggest_word(value, words)
             if any(int in (it, *typing.get_args(it)) for it in choices) and not closest_name(str(value), words):
                 hint = f'write "{words[0]}" or an integer'

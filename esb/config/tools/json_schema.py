@@ -23,6 +23,7 @@ from esb.config.sections.access.caller_logins import STRUCTURED_KEYS
 from esb.config.sections.access.channel_connections import CHANNEL_KEYS
 from esb.config.sections.access.connections import BUS_KEYS, POOL_SIZE, find_adapters
 from esb.config.sections.access.login_requests import MAPPING_KEYS
+from esb.config.sections.inherited_keys import answer_keys
 from esb.config.sections.tables.case_file import CaseFileOptions
 from esb.config.sections.tables.decisions import DecisionOptions
 from esb.config.sections.tables.lookups import LookupOptions
@@ -296,7 +297,10 @@ def _option_schemas(item: Component[Any]) -> Schema:
     """The schemas of a component's options by their keys. The key of the main option is the component's name."""
     hints = typing.get_type_hints(item.options)
     names = {field.name: item.name if field.name == item.main else field.encode_name for field in fields(item.options)}
-    return {key: type_schema(hints[name]) for name, key in names.items()}
+    schemas = {key: type_schema(hints[name]) for name, key in names.items()}
+    for key in answer_keys(item):
+        schemas[key] = {"anyOf": [schemas[key], {"const": False}]} if key in schemas else {"const": False}
+    return schemas
 
 
 def _shared_key_schemas(section: str, names: frozenset[str], kind: type[Struct]) -> Schema:

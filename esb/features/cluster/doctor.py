@@ -10,10 +10,8 @@ from esb.cli.cli_part import DoctorChecks, Finding
 from esb.cli.client import call_http
 from esb.cli.doctor import make_finding
 from esb.config.model import Config
-from esb.engine.routing.component_services import BusServices
-from esb.errors import ConfigError, EsbError, SecretMissing
+from esb.errors import ConfigError, SecretMissing
 from esb.features.cluster.rabbitmq.connect import Server, check_host, parse_server
-from esb.network.addresses import is_loopback
 from esb.redaction import Secrets
 
 
@@ -52,15 +50,4 @@ def _check_node(item: NodeJson, local: NodeJson) -> Finding:
     )
 
 
-def _find_plain_broker(config: Config, services: BusServices) -> list[str]:
-    """Returns the name of the broker setting if it connects to another machine without TLS."""
-    if not config.bus.broker.startswith("amqp://"):
-        return []
-    try:
-        hosts = [host for host, _ in parse_server(config.bus, services.secrets, config.folder).hosts]
-    except EsbError:
-        hosts = [""]  # the check of the broker says why
-    return [] if all(map(is_loopback, hosts)) else ["[bus] broker"]
-
-
-CHECKS: Final = DoctorChecks(always=_check_broker, while_running=_check_nodes, plain_remotes=_find_plain_broker)
+CHECKS: Final = DoctorChecks(always=_check_broker, while_running=_check_nodes)

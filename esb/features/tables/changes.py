@@ -109,7 +109,7 @@ async def require_rules(bus: Bus, name: str, config: Config) -> list[Problem]:
 
     The problems of house rules are located at the table, because its editor knows no other file.
     """
-    require_table_answers(config, bus.config)
+    await require_table_answers(config, bus.config, bus.registry)
     try:
         problems = await require_no_new_breach(bus, config)
     except RulesBroken as error:

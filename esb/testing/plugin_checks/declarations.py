@@ -16,6 +16,7 @@ from esb.engine.routing.component_services import BusServices
 from esb.errors import ConfigError
 from esb.network.tls import Tls
 from esb.plugin.declarations.location import Location
+from esb.plugin.option_types import Secret
 from esb.testing.plugin_checks.examples import Example
 from esb.testing.plugin_checks.findings import Violation
 from esb.testing.plugin_checks.trial import ComponentTrial
@@ -26,13 +27,15 @@ _SECRET_OPTION: Final = re.compile(r"(.+_)?(password|passphrase|secret|token|api
 
 
 def check_declarations(trial: ComponentTrial) -> None:
-    """Checks that a source or a target declares its files, its location and its secrets, without opening it."""
+    """Checks that a source or a target declares its files, location, secrets and servers, without opening it."""
     with trial.report.rule("esb check names a file that is missing") as seen:
         seen += _try_missing_files(trial)
     with trial.report.rule("esb check finds a route that feeds itself") as seen:
         seen.append(_try_locations(trial))
     with trial.report.rule("the name of a secret is never sent in its place"):
         _try_secret_names(trial)
+    with trial.report.rule("esb check finds a login without TLS") as seen:
+        seen.append(_try_remotes(trial))
 
 
 def _options_of_type(trial: ComponentTrial, kind: type) -> Iterator[str]:
@@ -84,6 +87,19 @@ def _try_locations(trial: ComponentTrial) -> str:
     if not all(isinstance(item, Location) for item in found):
         raise Violation("locations must give a list of Location")
     return "by its locations"
+
+
+def _try_remotes(trial: ComponentTrial) -> str:
+    component = trial.component
+    if component.calls is not None:
+        return "by its calls"
+    sent = [key for key in _options_of_type(trial, Secret) if key not in component.private_keys]
+    if sent and not component.trusted:
+        raise Violation(
+            f"esb cannot see whether {sent[0]} goes to another machine without TLS. Write "
+            "calls=lambda options, context: [Remote(host, port, is_encrypted)], or [] if it connects to no system"
+        )
+    return "it sends no secret"
 
 
 def _try_secret_names(trial: ComponentTrial) -> None:

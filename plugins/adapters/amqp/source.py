@@ -269,5 +269,5 @@ SOURCE = Component(
         source_peer=source_peer,
     ),
     source_id_lifetime=lambda options: 6 * 3600.0 if (options.prefetch or 0) <= 10_000 else None,
-    example='from = { amqp = "amqp://mq.example.org:5672/shop", queue = "orders" }',
+    example='from = { amqp = "amqps://mq.example.org:5671/shop", queue = "orders" }',
 )

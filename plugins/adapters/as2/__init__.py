@@ -21,6 +21,7 @@ from esb_plugins.adapters.as2.keyring import check_certificates, list_ends
 from esb_plugins.adapters.as2.options import As2Options, As2Source, As2Target, check_source, check_target
 from esb_plugins.adapters.as2.receipt_address import find_receipt_url
 from esb_plugins.adapters.http.target import probe as probe_http
+from msgspec.structs import replace
 
 from esb import Component, Context, Reach, Remote, Sample, Script, SourcePeer, hook
 
@@ -53,7 +54,7 @@ def _check_target_files(options: As2Target, context: Context) -> object:
 def _calls(options: As2Options, context: Context) -> list[Remote]:
     """Returns the partner's server and the proxy. An encrypted document is safe on its way without TLS too."""
     server = Remote.of_url(options.as2)
-    return [Remote(server.host, server.port, server.is_encrypted or options.encrypt), *Remote.of_proxy(options.proxy)]
+    return [replace(server, hides_messages=options.encrypt), *Remote.of_proxy(options.proxy)]
 
 
 def _reach(options: As2Options) -> Reach:

@@ -7,6 +7,7 @@ from typing import Final, Literal
 from urllib.parse import urlsplit
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb import Duration, OptionError, Remote, Secret, Tls
 
@@ -72,6 +73,10 @@ def remotes_of(place: Place, options: AwsOptions) -> list[Remote]:
     else:
         is_known = place.service != "s3" and _USUAL_REGION.fullmatch(place.region)
         server = Remote(f"{place.service}.{place.region}.amazonaws.com" if is_known else "", 443, is_encrypted=True)
+    if options.metadata_service is not None:  # it gives a session token
+        server = replace(server, login="always")
+    elif options.session_token is None:  # the keys only sign a request
+        server = replace(server, login="proof")
     return [server, *Remote.of_proxy(options.proxy)]
 
 

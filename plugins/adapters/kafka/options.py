@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
 from typing import Final, Literal
 
 from esb_plugins.adapters.start_time import read_start_time
@@ -41,7 +40,10 @@ class KafkaOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True
     extensions: dict[str, str] = {}
 
     def calls(self, context: Context) -> list[Remote]:
-        return [Remote(*split_address(address), bool(self.tls)) for address in self.brokers.split(",")]
+        """Returns the brokers. SCRAM, the default for a password, only proves that it knows the password."""
+        is_proved = self.password is not None and (self.mechanism or "").upper() != "PLAIN"
+        servers = [split_address(address) for address in self.brokers.split(",")]
+        return [Remote(*server, bool(self.tls), login="proof" if is_proved else "secrets") for server in servers]
 
 
 class KafkaSource(KafkaOptions, frozen=True, kw_only=True):
@@ -107,18 +109,6 @@ def check_target(options: KafkaTarget) -> None:
     if options.tombstone is not None and "{" not in options.tombstone and options.tombstone not in ("true", "false"):
         hint = 'write "true", "false", or a condition in braces such as "{body.deleted}"'
         raise OptionError("tombstone", f'"{options.tombstone}" is no condition', hint)
-
-
-def warnings_of(options: KafkaOptions) -> Iterator[OptionError]:
-    """Warns of a password that anybody on the network can read."""
-    if (options.mechanism or "").upper() == "PLAIN" and not options.tls:
-        yield OptionError(
-            "mechanism",
-            "PLAIN sends the password as it is",
-            "write tls = true, or use SCRAM",
-            code="W910",
-            waive_if="the way is encrypted by other means",
-        )
 
 
 def _check_topic(name: str) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 
-from esb_plugins.adapters.kafka.options import NEEDS, KafkaOptions, KafkaSource, check_source, warnings_of
+from esb_plugins.adapters.kafka.options import NEEDS, KafkaOptions, KafkaSource, check_source
 from esb_plugins.adapters.kafka.peers import source_peer
 from esb_plugins.adapters.kafka.records import KEY
 from esb_plugins.adapters.start_time import start_warnings
@@ -73,7 +73,6 @@ SOURCE = Component(
     traits=lambda options: ["login", "partitions"],
     needs=NEEDS,
     check=check_source,
-    warnings=warnings_of,
     reach=lambda options: Reach(),
     locations=_locations,
     leftovers=_leftovers,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import AbstractAsyncContextManager, aclosing
 
-from esb_plugins.adapters.kafka.options import NEEDS, KafkaOptions, KafkaTarget, check_target, warnings_of
+from esb_plugins.adapters.kafka.options import NEEDS, KafkaOptions, KafkaTarget, check_target
 from esb_plugins.adapters.kafka.peers import target_peer
 from esb_plugins.cloudevents.bindings import data_builder
 
@@ -41,7 +41,6 @@ TARGET = Component(
     traits=lambda options: ["appends", "broker"] if options.cloudevents else ["appends", "broker", "rows"],
     needs=NEEDS,
     check=check_target,
-    warnings=warnings_of,
     reach=lambda options: Reach(),
     locations=lambda options: [Location(broker, options.topic) for broker in options.brokers.split(",")],
     probe=_probe,

@@ -501,5 +501,5 @@ SOURCE = Component(
         login="broker",
         source_peer=source_peer,
     ),
-    example='from = { mqtt = "mqtt://broker.example.org:1883", topic = "plant/#", client_id = "esb" }',
+    example='from = { mqtt = "mqtts://broker.example.org:8883", topic = "plant/#", client_id = "esb" }',
 )

@@ -368,5 +368,5 @@ TARGET = Component(
         login="broker",
         target_peer=target_peer,
     ),
-    example='[target.machine]\nmqtt = "mqtt://broker.example.org:1883"\ntopic = "plant/press/order"',
+    example='[target.machine]\nmqtt = "mqtts://broker.example.org:8883"\ntopic = "plant/press/order"',
 )

@@ -178,8 +178,9 @@ async def real_location(options: SourceOptions, context: Context) -> Location:
 def _calls(options: ServerOptions, context: Context) -> list[Remote]:
     """Returns the server that the component connects to, and whether the connection is encrypted."""
     address = address_of(options)
-    is_encrypted = options.encrypt if isinstance(options, SmbOptions) else address.scheme != "ftp"
-    return [Remote(address.host, address.port, is_encrypted)]
+    if isinstance(options, SmbOptions):  # NTLM only proves that it knows the password
+        return [Remote(address.host, address.port, options.encrypt, login="proof")]
+    return [Remote(address.host, address.port, is_encrypted=address.scheme != "ftp")]
 
 
 def _locations(options: ServerOptions, names: str | Sequence[str], recursive: bool = False) -> list[Location]:

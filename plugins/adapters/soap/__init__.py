@@ -112,6 +112,7 @@ TARGET: Final[Component[SoapTarget]] = Component(
     reach=_reach,
     locations=lambda options: (),  # one WSDL serves both sides of a proxy
     calls=_calls,
+    private_keys=("sign", "verify"),
     secret_options=("url", "headers"),
     open=open_target,
     builds_request=lambda options: envelope_builder,

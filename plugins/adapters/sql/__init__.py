@@ -113,7 +113,10 @@ OTHER_ROW: Final = b'{"sku":"B-2"}'
 NO_TABLE: Final = {"table": None, "id_column": None}
 TARGET_MOVES: Final = ("yes", "no", "later", "silence", "close", "late")
 _ODBC_TLS: Final = re.compile(
-    r"\b(encrypt ?= ?(yes|true|strict|mandatory)|sslmode ?= ?(require|verify))", re.IGNORECASE
+    r"\b(encrypt ?= ?(yes|true|strict|mandatory)|sslmode ?= ?(require|verify)|tcps\b)", re.IGNORECASE
+)
+_ODBC_LOOPBACK: Final = re.compile(
+    r"(^|;) *(server|servername|host|dbq) *= *(tcp:)?(localhost|127(\.\d+){3}) *([;,:/\\]|$)", re.IGNORECASE
 )
 
 
@@ -124,8 +127,9 @@ def _calls(options: SqlSource | SqlTarget, context: Context) -> list[Remote]:
     """
     address = parse_address(options.sql)
     if address.kind == "odbc":
-        return [Remote("", is_encrypted=_ODBC_TLS.search(address.name) is not None)]
-    return [Remote(address.host, address.port, bool(options.tls))] if address.is_remote else []
+        is_protected = _ODBC_TLS.search(address.name) or _ODBC_LOOPBACK.search(address.name)
+        return [Remote("", is_encrypted=is_protected is not None)]
+    return [Remote(address.host, address.port, bool(options.tls), login="always")] if address.is_remote else []
 
 
 def _reach(options: SqlSource | SqlTarget) -> Reach:

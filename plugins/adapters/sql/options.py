@@ -10,7 +10,7 @@ from esb_plugins.adapters.sql.address import Kind, kind_of, parse_address
 from esb_plugins.adapters.sql.statements import PARAMETER, bind_names, words_of
 from msgspec import Meta, Struct
 
-from esb import Duration, OptionError, Secret, Tls, ask_for_tls
+from esb import Duration, OptionError, Secret, Tls
 
 _DRIVERS: Final[Mapping[Kind | None, Mapping[str, str]]] = {
     "postgresql": {"asyncpg": "postgres"},
@@ -203,12 +203,7 @@ def check_target(options: SqlTarget) -> None:
 
 
 def warnings_of(options: SqlOptions) -> Iterator[OptionError]:
-    """Finds a server without `tls`, a return code that nobody reads, and SQL for MariaDB that reads the clock without
-    `time_zone`.
-    """
-    if options.tls is None and kind_of(options.sql) in ("postgresql", "mariadb"):
-        address = parse_address(options.sql)
-        yield from ask_for_tls("sql", [address.host] if address.is_remote else [])
+    """Finds a return code that nobody reads, and SQL for MariaDB that reads the clock without `time_zone`."""
     is_odbc = kind_of(options.sql) == "odbc"
     if is_odbc and isinstance(options, SqlTarget) and options.procedure and options.return_code is None:
         text = "a procedure that reports a failure by RETURN counts as delivered"

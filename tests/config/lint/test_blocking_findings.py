@@ -25,10 +25,11 @@ TRIED_WITH_THEIR_SUBJECT = {
     "W302",
     "W308",
     "W318",
+    "W326",
+    "W615",
     "W780",
     "W784",
     "W841",
-    "W842",
     "W850",
     "W993",
 }
@@ -81,8 +82,6 @@ BIG = """{ name = "big", when = 'body.total >= 100', to = ["erp"] }"""
 HUGE = """{ name = "huge", when = 'body.total >= 1000', park = "look" }"""
 OK = 'ok = "status == 409 || !has(reply.error)"'
 PUT = 'http = "PUT https://erp.example.org/{body.id}"'
-PLAIN_PUT = PUT.replace("https", "http")
-JWKS = 'jwks = "http://login.example.org/keys"'
 START = 'start = "2030-01-01T08:00:00"'
 SCHEMATRON = """<schema xmlns="http://purl.oclc.org/dsdl/schematron">
 <pattern><rule context="Order"><assert test="Total">no total</assert></rule></pattern></schema>"""
@@ -166,18 +165,12 @@ TRIALS = [
     ),
     Trial("W510", '[target.erp]\nfile = "./in"\n' + route(source='file = "in"'), [("./in", "out")]),
     Trial(
-        "W610",
-        f'{ERP}[auth.a]\n{JWKS}\nissuer = "i"\naudience = "a"\n' + route(source='http = "POST /a", auth = "a"'),
-        [(JWKS, "@")],
-    ),
-    Trial(
         "W611",
         f'{ERP}[auth.a]\napi-key = "file:a.keys"\n' + route(source='mllp = "127.0.0.1:2575", auth = "a"'),
         [('auth = "a"', "@")],
     ),
     Trial("W614", f'[bus]\nhttp = ":8080"\n{PARTNERS}{ERP}' + route(source='http = "POST /a"'), [IN_FROM] * 3),
     Trial("W614", ERP + route(source='mllp = "0.0.0.0:2575"'), [IN_FROM] * 2),
-    sending("W615", f'{PLAIN_PUT}\nauth = "a"', [(PLAIN_PUT, "@"), AT_END], '[auth.a]\nbearer = "secret:hook"\n'),
     Trial(
         "W642",
         f'{ERP}batch = {{ as = "lines" }}\n' + route(JSON, '{ write = "json", indent = 2 }'),
@@ -312,42 +305,9 @@ async def test_only_tls_that_asks_for_certificates_is_a_login(
     assert await codes_of(tmp_path, listener + ERP + route(source=source)) == codes
 
 
-BEARER = '[auth.a]\nbearer = "secret:hook"\n'
-SENDING_SECRETS = [
-    BEARER + '[target.erp]\nhttp = "PUT URL"\nauth = "a"\n',
-    '[target.erp]\nhttp = "PUT URL?key={secret:hook}"\n',
-    '[target.erp]\nhttp = "PUT URL"\nheaders = { x-key = "{secret:hook}" }\n',
-    '[target.erp]\nhttp = "PUT URL"\npass_headers = ["Authorization"]\n',
-    '[connection.erp]\nhttp = "URL"\nauth = "a"\n[target.erp]\nconnection = "erp"\nhttp = "PUT /a"\n' + BEARER,
-    '[target.erp]\nsoap = "a.wsdl"\noperation = "A"\nurl = "URL"\nlogin = { user = "u", password = "secret:hook" }\n',
-    BEARER + ERP + route(source='poll = "GET URL", every = "1m", auth = "a"'),
-    BEARER + ERP + route('{ read = "avro", registry = "URL", auth = "a" }'),
-    '[auth.a]\noauth2 = "URL"\nid = "esb"\nsecret = "secret:hook"\n',
-    '[auth.a]\nlogin = "POST URL"\njson = { password = "secret:hook" }\ncookies = true\n',
-    '[notify.team]\nwebhook = "URL"\nheaders = { x-key = "secret:hook" }\n',
-    '[bus.tracing]\notlp = "URL"\nheaders = { x-key = "secret:hook" }\n',
-]
-
-
-@pytest.mark.parametrize("text", SENDING_SECRETS)
-@pytest.mark.parametrize(("url", "blocks"), [("http://erp", True), ("https://erp", False), ("http://[::1]:81", False)])
-async def test_a_secret_goes_to_another_machine_only_with_tls(
-    text: str, url: str, blocks: bool, tmp_path: Path
-) -> None:
-    codes = await codes_of(tmp_path, text.replace("URL", f"{url}/a"))
-    assert ("W615" in codes) == blocks
-
-
 @pytest.mark.parametrize(
     "text",
     [
-        '[target.erp]\nhttp = "PUT http://erp/a"\n',
-        BEARER
-        + '[var]\nport = 81\n[target.erp]\nhttp = "PUT http://127.0.0.1:{var.port}/a"\nauth = "a"\nhosts = ["127.0.0.1"]\n',
-        '[target.erp]\nhttp = "PUT http://erp/a"\nproxy = "https://proxy"\nproxy_login = "secret:hook"\n',
-        '[auth.a]\nntlm = "esb"\npassword = "secret:hook"\n[target.erp]\nhttp = "PUT http://erp/a"\nauth = "a"\n',
-        BEARER + '[target.erp]\nhttp = "PUT https://erp/a"\nauth = "a"\nproxy = "http://proxy:3128"\n',
-        '[notify.team]\nwebhook = "http://chat/a"\n',
         ERP + route(source='tcp = "192.0.2.7:4001", dial = true'),
         f'[bus]\nhttp = ":8080"\n{ERP}' + route(source='file = "in"'),
         '[target.erp]\nfile = "out"\nname = "all.txt"\nappend = true\n' + route(JSON, '{ write = "json", indent = 2 }'),

@@ -71,7 +71,7 @@ def test_targets_that_tap_each_other_are_followed_once() -> None:
 @pytest.mark.parametrize("step", [TAP, ENRICH])
 def test_a_plain_secret_in_the_steps_of_such_a_target_is_found(step: str) -> None:
     side = SIDE + """do = [{ set = { "header.x-api-key" = '"abc"' } }]"""
-    assert "W326" in dict(findings(config(side, READ, step)))
+    assert "E172" in dict(findings(config(side, READ, step)))
 
 
 def test_an_ordered_target_behind_a_tap_needs_the_order_of_a_route_that_waits() -> None:

@@ -22,7 +22,7 @@ FILES = {
         "lines": {"items": {"properties": {"sku": {}, "owner": {"x-class": "phi"}}}}}}""",
     "contracts/out@1.toml": '[field]\nid = { type = "text" }\naccount = { type = "text", class = "pci" }\n',
     "contracts/adt@1.toml": '[field]\n"PID.patient_name" = { class = "phi" }\n',
-    "contracts/orders.wsdl": WSDL,
+    "contracts/orders.wsdl": WSDL.replace("127.0.0.1:9", "a.example.org"),
 }
 MAPS = """
 [map.id]
@@ -87,7 +87,10 @@ SMB = 'smb = "smb://u@a.example.org/share"' + LOGIN
 TARGETS = {
     **{name: (text % "", text % "s") for name, text in BY_SCHEME.items()},
     **{name: (text, text + "\ntls = {}") for name, text in BY_OPTION.items()},
-    "smtp": (MAIL + "\nstarttls = false", MAIL),
+    "smtp": (PLAIN, MAIL),
+    "trusted network": (PLAIN, PLAIN + "\ntls = false"),
+    "trusted mail server": (PLAIN, MAIL + "\nstarttls = false"),
+    "this machine": (PLAIN, PLAIN.replace("erp.example.org", "localhost")),
     "smb": (SMB + "\nencrypt = false", SMB),
     "odbc": ('sql = "odbc:DSN=a"\ntable = "t"', 'sql = "odbc:DSN=a;Encrypt=yes"\ntable = "t"'),
     "sftp": (PLAIN, f'sftp = "sftp://u@a.example.org/in"\nhost_key = "SHA256:{"A" * 43}"' + LOGIN),

@@ -196,7 +196,7 @@ def test_two_listeners_in_use_have_two_ports() -> None:
 
 def test_a_secret_among_constants_is_reported() -> None:
     maps = "[map.m]\npassword = { text = 'abc' }\nuser = { text = 'esb' }\n"
-    do = """do = [{ read = "json" }, { map = "m" }, { set = { "header.authorization" = '"Bearer abc"' } }, { write = "json" }]"""
+    do = """do = [{ read = "json" }, { map = "m" }, { write = "json" }]"""
     config = (
         f"{BEGIN}[var]\napi_key = 'abc'\ntoken_url = 'https://x'\n{maps}[route.a]\nfrom = {{ memory = 'in' }}\n{do}\n"
     )
@@ -204,7 +204,6 @@ def test_a_secret_among_constants_is_reported() -> None:
     assert [line.partition(" looks")[0] for line in found] == [
         "W326 api_key",
         'W326 map "m": password',
-        'W326 route "a": header.authorization',
     ]
     assert "abc" not in str(found)
 

@@ -23,6 +23,14 @@ class Guarded(Struct, frozen=True):
     port: int
     folder: Path
 
+    def in_place_of(self, address: str, text: str) -> str:
+        """Returns a configuration that reaches this broker by TLS, in place of the one at an `amqps://` address."""
+        files = {"ca": "ca.pem", "cert": "client.pem", "key": "client.key"}
+        keys = [f'"amqps://127.0.0.1:{self.port}"', *(f'{key} = "{self.folder / name}"' for key, name in files.items())]
+        assert f'"{address}"' in text
+        text = text.replace(f'"{address}",', ", ".join(keys) + ",").replace(f'"{address}"', "\n".join(keys))
+        return text.replace('user = "esb"', 'user = "guest"')
+
 
 @contextmanager
 def guard(folder: Path) -> Iterator[Guarded]:

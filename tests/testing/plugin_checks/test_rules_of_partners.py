@@ -17,6 +17,7 @@ class Options(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     box: str
     ca: str | None = None
     password: str = ""
+    token: esb.Secret | None = None
     pass_headers: list[str] = []
 
 class Box:
@@ -80,6 +81,7 @@ def broken(tmp_path_factory):
         "target box: esb check names a file that is missing: the check is silent about ca",
         "source box: esb check finds a route that feeds itself: only the target",
         "target box: the name of a secret is never sent in its place: the option password",
+        "target box: esb check finds a login without TLS: esb cannot see whether token",
     ],
 )
 def test_a_broken_rule_is_named(broken, finding):

@@ -14,7 +14,8 @@ from esb.config.contracts.contract import Contract, field_path
 from esb.config.contracts.field_list_parser import read_field_list
 from esb.config.lint.fields.classified_fields import ANYWHERE, SAFE, Classified, Keys, Labels, merge
 from esb.config.lint.option_texts import expressions_in
-from esb.config.lint.remotes import ContextOf, remotes_of
+from esb.config.lint.plain_logins import links_of
+from esb.config.lint.remotes import ContextOf
 from esb.config.model import Config
 from esb.config.route_graph import RouteGraph
 from esb.config.sections.unavailable import each_of_step, protects_fields
@@ -63,9 +64,12 @@ class UnencryptedFields:
 
     def _warning(self, place: Place, target: str, labels: Sequence[str]) -> Problem:
         message = f'{place[0]} "{place[1]}": target "{target}" gets {join_first(labels, MAX_NAMED_FIELDS)}'
-        hint = "use TLS, or tokenize, encrypt, hash or remove such fields before they are sent"
+        hint = (
+            "use TLS, or tokenize, encrypt, hash or remove such fields before they are sent. "
+            "In a trusted network write tls = false in the target"
+        )
         return self._config.locate(
-            place, build_problem("W680", f"{message} without TLS", hint, waive_if="the way is encrypted by other means")
+            place, build_problem("W680", f"{message} without TLS", hint, waive_if="a step of your own protects them")
         )
 
     def _follow_route(self, route: RouteSpec | None, state: Classified, through: tuple[str, ...]) -> None:
@@ -102,7 +106,8 @@ class UnencryptedFields:
         state = self._after_steps(target.do, state, replace(way, through=(*way.through, f"target {name}")))
         for part in self._config.find_targets(with_linked_targets([name], self._config.targets)):
             labels = state.exposed(("body", "header"), _expressions(part))
-            if labels and not all(remote.is_encrypted for remote in remotes_of(part, self._context_of)):
+            links = links_of(self._config, part, self._context_of) if labels else []
+            if any(link.exposes_messages and not link.is_trusted for link in links):
                 self._found.setdefault((place, part.name), set()).update(labels)
             if part is target or target.component.shadow_targets is not None:  # a shadow has its own deliveries
                 copied = self._original_of(way) if part.copies_original else state

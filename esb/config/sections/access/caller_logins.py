@@ -12,10 +12,7 @@ from msgspec.structs import replace
 
 from esb.config.specs.access import AuthSpec, CallerCheck
 from esb.config.specs.components import Place
-from esb.config.toml.answers import offer_replacements
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
-from esb.config.toml.writer import format_value
-from esb.network.addresses import is_loopback
 from esb.network.callers.certificates import NAME_FORM, comparable_name
 from esb.network.callers.claims import is_caller_id
 from esb.network.callers.jwt_verifier import ALGORITHMS
@@ -28,10 +25,10 @@ CALLER_KEYS: Final = {
     "api-key": {"api-key", "scopes"},
     "users": {"users", "scopes"},
     "certificates": {"certificates", "scopes"},
-    "jwks": {"jwks", "algorithms", "id_tokens", *_TOKEN_KEYS},
-    "introspection": {"introspection", "id", "secret", *_TOKEN_KEYS},
+    "jwks": {"jwks", "algorithms", "id_tokens", "tls", *_TOKEN_KEYS},
+    "introspection": {"introspection", "id", "secret", "tls", *_TOKEN_KEYS},
     "ldap": {"ldap", "user", "password", "caller_claim", "ca", "scopes", "distribution_groups", *_DIRECTORY_KEYS},
-    "oidc": {"oidc", "id", "secret", "scope", "algorithms", *_OPENID_KEYS},
+    "oidc": {"oidc", "id", "secret", "scope", "algorithms", "tls", *_OPENID_KEYS},
     "plugin": {"plugin", "options"},
 }
 STRUCTURED_KEYS: Final[Mapping[str, tuple[Any, str]]] = {
@@ -74,11 +71,6 @@ def read_caller_check(kind: str, content: Mapping[str, Any], place: Place, diagn
     check = CallerCheck(**fields)
     for key, fault, hint in _find_faults(kind, content, check):
         diagnostics.add((*place, key), "E610", f"{prefix}{fault}", hint)
-    if kind in ("jwks", "introspection", "oidc") and _is_unprotected(str(content[kind])):
-        message = f"{prefix}{kind} is read without TLS, so whoever controls the network can forge callers"
-        secure = f"https://{str(content[kind]).partition('://')[2]}"
-        answer = (f"{kind} = {format_value(secure)}", "add ca if the certificate is of your own authority")
-        diagnostics.block((*place, kind), "W610", message, offer_replacements([answer], "that line"))
     return check
 
 
@@ -156,9 +148,3 @@ def _is_address(kind: str, text: str) -> bool:
     except ValueError:
         return False
     return (url.scheme in ("http", "https") and bool(url.hostname)) or (kind == "jwks" and text.startswith("file:"))
-
-
-def _is_unprotected(text: str) -> bool:
-    if not text.lower().startswith("http://") or not _is_address("", text):
-        return False
-    return not is_loopback(urlsplit(text).hostname or "")

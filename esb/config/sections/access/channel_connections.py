@@ -26,7 +26,7 @@ def channel_values(section: Mapping[str, Any], own: Mapping[str, Any]) -> dict[s
         if key in flat and own.get(key) is not False:
             hint = f"write {key} = false to send without it, or name another connection"
             raise OptionError(CONNECTION, f"a channel cannot use {key} of its connection", hint)
-    given = {key: item for key, item in flat.items() if key in CHANNEL_KEYS and key != "tls"}
+    given = {key: item for key, item in flat.items() if key in CHANNEL_KEYS and (key != "tls" or item is False)}
     if isinstance(given.get("to"), str):
         given["to"] = [given["to"]]
     return given

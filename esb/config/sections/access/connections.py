@@ -17,7 +17,7 @@ from esb.config.sections.access.channel_connections import (
 )
 from esb.config.sections.access.connection_paths import join_address, move_paths
 from esb.config.sections.files.overlay import ComponentNames
-from esb.config.sections.inherited_keys import NOT_INHERITED, KeyMerge, options_taking_false
+from esb.config.sections.inherited_keys import NOT_INHERITED, KeyMerge, answer_keys, options_taking_false
 from esb.config.sections.tables.lookups import POSTGRES_PREFIXES, SQLITE_PREFIX
 from esb.config.specs.components import ConnectionSpec, Place
 from esb.config.toml import keys
@@ -167,8 +167,8 @@ class Connections:
         given = channel_values(section, own)
         if isinstance(given.get("ca"), str) and not given["ca"].startswith("/"):
             given["ca"] = os.path.relpath(source_map.folder(origin) / given["ca"], source_map.folder(("esb",)))
-        if "starttls" in own:  # `false` is a value here, and removes no key
-            given.pop("starttls", None)
+        for key in own.keys() & {"starttls", "tls"}:  # `false` is a value here, and removes no key
+            given.pop(key, None)
         kind = CHANNEL_KIND_OF_ADAPTER[adapter]
         added = {key: own.pop(key) for key in (kind, "path") if key in own}
         own[kind] = channel_address(section[adapter], added)
@@ -262,4 +262,4 @@ def _option_keys(adapter: Component[Any]) -> frozenset[str]:
 
 
 def _given_keys(adapter: Component[Any]) -> frozenset[str]:
-    return _option_keys(adapter) | BUS_KEYS[adapter.kind] | {adapter.name}
+    return _option_keys(adapter) | BUS_KEYS[adapter.kind] | answer_keys(adapter) | {adapter.name}

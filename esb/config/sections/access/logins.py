@@ -22,8 +22,8 @@ _KINDS: Final = ("bearer", "basic", "oauth2", "header", "ntlm", "login", *CALLER
 LOGIN_KEYS: Final = {
     "bearer": {"bearer"},
     "basic": {"basic", "user", "password"},
-    "oauth2": {"oauth2", "id", "secret", "scope", "refresh_token", *REQUEST_KEYS["oauth2"]},
-    "login": {"login", "user", "password", *REQUEST_KEYS["login"]},
+    "oauth2": {"oauth2", "id", "secret", "scope", "refresh_token", "tls", *REQUEST_KEYS["oauth2"]},
+    "login": {"login", "user", "password", "tls", *REQUEST_KEYS["login"]},
     "header": {"header", "secret"},
     "ntlm": {"ntlm", "password"},
     **CALLER_KEYS,
@@ -108,6 +108,9 @@ def _check_login(
             keys.add_unknown_key(diagnostics, place, key, suggest_name(key, LOGIN_KEYS[kind]), prefix)
         elif key in REQUEST_KEYS.get(kind, ()) and not (key == "private_key" and isinstance(item, str)):
             continue
+        elif key == "tls":
+            if item is not False:
+                diagnostics.add((*place, key), "E112", f'{prefix}"tls" can only be false', "for TLS write https://")
         elif key in STRUCTURED_KEYS:
             if not isinstance(item, Mapping):
                 continue
