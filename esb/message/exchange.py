@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 
 from msgspec import Struct
@@ -44,6 +44,8 @@ class Exchange(Struct):
     """Why a "not found" may come from another server than the partner."""
     has_results: bool = False
     """Set by the bus for a batch: it reads the result of each member from the response."""
+    reads_field: Callable[[str], bool] | None = None
+    """Set by the bus if a route gets the response: returns whether that route looks at the field of this name."""
 
     def __repr__(self) -> str:
         """Leaves out the logins and secrets, because the driver of the store logs its arguments for debugging."""

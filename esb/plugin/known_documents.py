@@ -7,6 +7,7 @@ import re
 import threading
 from collections.abc import Callable, Collection, Sequence
 from functools import lru_cache
+from http import HTTPStatus
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -24,7 +25,7 @@ from esb.message.trees.expected_documents import (
     judge_names,
     with_names,
 )
-from esb.message.trees.failure_reports import judge_first_page, judge_report
+from esb.message.trees.failure_reports import ReadsField, judge_first_page, judge_report
 
 MAX_PARTNERS: Final = 5000
 DATA_RUN: Final = 5
@@ -74,7 +75,7 @@ class Partner:
         if kind == "web page" and not self.has_responded:
             failure = judge_first_page(body, is_unread=is_unread)
         elif kind == "data" and is_unread:
-            failure = judge_report(status, body, is_batch=is_batch)
+            failure = judge_report(status, body, media_type, is_batch=is_batch)
         if failure and not self._is_waived(UNEXPECTED_DOCUMENT):
             return failure
         if kind == self._evidence.kind:
@@ -86,6 +87,11 @@ class Partner:
         if self._evidence.kind is None or self._data_responses_in_row >= DATA_RUN:
             self._update_evidence(replace(self._evidence, kind=kind))
         return ""
+
+    def check_report(self, body: bytes, media_type: str, reads_field: ReadsField) -> str:
+        """Checks whether a response that a route reads reports an error, in fields at which that route never looks."""
+        failure = judge_report(HTTPStatus.OK, body, media_type, reads_field=reads_field)
+        return "" if failure and self._is_waived(UNEXPECTED_DOCUMENT) else failure
 
     def check_miss(self, body: bytes, media_type: str) -> str:
         """Returns a reason if a "not found" response is a web page, which this partner does not usually send, or else

@@ -37,10 +37,22 @@ def can_end_route(steps: Iterable[StepSpec]) -> bool:
 
 def reads_status(config: Config, name: str) -> bool:
     """Whether a route that gets responses, or one that it sends them to, reads `source.status`."""
-    routes = RouteGraph(config.routes, ("handover",)).reached([name]) if name in config.routes else ()
+    return _SOURCE_STATUS.search(_settings_from(config, [name])) is not None
+
+
+def reads_field(config: Config, name: str, field: str) -> bool:
+    """Whether an expression reads a field of this name: in a route, in one that calls it, or where these send to."""
+    callers = RouteGraph(config.routes, ("call",)).feeding([name])
+    in_path = rf"""(?:\.\??@?|\[\??\\?["']@?){re.escape(field)}\b"""
+    return re.search(in_path, _settings_from(config, callers)) is not None
+
+
+def _settings_from(config: Config, names: Iterable[str]) -> str:
+    """Returns as one text the settings of these routes, of those that they send to, and of their targets and maps."""
+    routes = RouteGraph(config.routes, ("handover",)).reached(names)
     places = {place for route in routes for place in required_places(route, config.targets, config.maps, config.names)}
     sections = [config.raw_values.get(str(kind), {}).get(section) for kind, section, *_ in places]
-    return _SOURCE_STATUS.search(repr([sections, [list(route.conditions.values()) for route in routes]])) is not None
+    return repr([sections, [list(route.conditions.values()) for route in routes]])
 
 
 def request_recipients(config: Config) -> Mapping[str, Any]:

@@ -127,6 +127,7 @@ class BatchDeliveries:
         joined.exchange.address = deliveries[0].exchange.address
         joined.exchange.batch = batch.id
         joined.exchange.has_results = self._reads_results
+        joined.exchange.reads_field = deliveries[0].exchange.reads_field
         joined.exchange.hold = deliveries[0].exchange.hold
         joined.exchange.secrets = deliveries[0].exchange.secrets
         for row in batch.rows:

@@ -187,6 +187,8 @@ class LaneContext(Struct, frozen=True, kw_only=True):
     """Returns whether a route stores the records of its requests."""
     reads_status: Callable[[str], bool]
     """Returns whether a route looks at the status of the responses that it gets."""
+    reads_field: Callable[[str, str], bool]
+    """Returns whether a route looks at the field of this name."""
     zone: tzinfo = UTC
     """The time zone of opening hours."""
 

@@ -117,6 +117,7 @@ TARGET: Final[Component[SoapTarget]] = Component(
     open=open_target,
     builds_request=lambda options: envelope_builder,
     reads_response=response_reader,
+    responds=lambda options: "yes",
     trusted=True,
     traits=lambda options: ["http", "arranges xml"],
     idempotent="by id",

@@ -203,6 +203,15 @@ class ResponseReader:
             return self._of_wrong_encoding(envelope, response, wants_response=wants_response)
         return self._of_success(envelope, response)
 
+    def accept_stored(self, response: Response) -> Receipt | None:
+        """Returns a receipt if `ok` recognises the content of a stored response, else None."""
+        try:
+            envelope = unpack(response.body, "text/xml", int(self._options.max_reply), is_response=True)
+            payload, _ = self._payload(envelope, response)
+        except Fault, DeliveryError:
+            return None
+        return self._classifier.accept_stored(response.status, payload.xml)
+
     def _envelope(self, response: Response, delivery_id: str) -> SoapEnvelope:
         if not response.is_complete:
             raise Fault("Receiver", "the response broke off or is longer than max_reply")

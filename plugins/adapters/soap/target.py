@@ -34,6 +34,7 @@ class SoapCaller:
         self.http = http
         http.has_secret_body = bool(options.secrets or options.login)
         http.recognises_result = True  # by its envelope
+        http.reads_reply = "reply" in (options.ok or "")
         self._has_secret_url = "secret:" in (options.url or "")
         self._writer = writer
         self._reader = reader
@@ -60,10 +61,17 @@ class SoapCaller:
             if context.auth is not None:
                 context.auth.invalidate_token()
             raise
+        if response.status < 300 and receipt.reply is not None:
+            content = replace(response, headers={}, body=receipt.reply.body)
+            self.http.note_unexpected(delivery, content)
         receipt = with_redirects(receipt, response) if response.redirects else receipt
         if delivery.wants_response:
             receipt = self.http.response_headers.add(receipt, response, delivery)
         return replace(receipt, note=f"({remark}) {receipt.note}"[:1000]) if remark else receipt
+
+    def accept_stored(self, status: int, body: bytes) -> Receipt | None:
+        """Returns a receipt if `ok` recognises a response that was unexpected when it came."""
+        return self._reader.accept_stored(Response(status, {"content-type": "text/xml"}, body))
 
     def _report_left(self, names: Sequence[str]) -> str:
         """Returns the remark that these header blocks were not sent, for the note of the delivery. Logs it the first

@@ -56,13 +56,17 @@ class PollDocuments:
         names = ""
         if reason:
             content = _without_numbers(response.body.decode(errors="replace"))
-        else:
-            reason = self._partner.check_items(tree, self._items, self._other_expressions, has_items=has_items)
-            if not reason:
-                return None
+        elif reason := self._partner.check_items(tree, self._items, self._other_expressions, has_items=has_items):
             fields = self._partner.list_new_fields(tree, self._items)
             content = ", ".join(sorted(_describe_fields(fields)))
             names = _quote_names(fields)
+        elif has_items:
+            return None
+        else:
+            reason = self._partner.check_report(response.body, media_type, self._reads_field)
+            if not reason:
+                return None
+            content = _without_numbers(response.body.decode(errors="replace"))
         form = sha256(ascii((self._config_path, self._request, content)).encode()).hexdigest()[:8]
         return UnexpectedPage(
             form,
@@ -73,6 +77,9 @@ class PollDocuments:
             f'write a [[waive]] with code = "W481", at = "{self._config_path}", doubt = "unexpected-document" '
             f"and a reason{names}",
         )
+
+    def _reads_field(self, name: str) -> bool:
+        return name in _WORD.findall(f"{self._items} {self._other_expressions}")
 
     async def report(self, page: UnexpectedPage) -> None:
         """Reports an unexpected page as a problem in the source's status."""
