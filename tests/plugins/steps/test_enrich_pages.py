@@ -161,7 +161,7 @@ def second_page(response):
         (by_link, f"{LINK}, pages = 2", "more than 2 pages"),
         (by_number, f"{NUMBERS}, pages = 2", "more than 2 pages"),
         (second_page(Response({}, 404)), LINK, "page 2"),
-        (second_page({"errors": ["too busy"]}), LINK, "reports errors"),
+        (second_page({"errors": ["too busy"]}), LINK, "report of an error"),
         (second_page(Response(b"<html>", headers={"Content-Type": "text/html"})), LINK, "it is a web page"),
         (lambda _: Response(ROWS, headers={"Link": "</again>; rel=next"}), LINK, "leads back"),
         (lambda _: Response(ROWS, headers={"Link": "<http://localhost/x>; rel=next"}), LINK, "another host"),
