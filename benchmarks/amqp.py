@@ -58,6 +58,7 @@ retain = {{ body = "2s", journey = "4s" }}
 [target.out]
 amqp = "{url}"
 routing_key = "out"
+safe_to_repeat = true
 concurrency = {flight}
 [route.orders]
 from = {{ amqp = "{url}", queue = "in", prefetch = {flight} }}

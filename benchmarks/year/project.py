@@ -125,6 +125,7 @@ order_by = "{{body.id}}"
 [target.events]
 amqp = "{broker}"
 routing_key = "events"
+safe_to_repeat = true
 
 [target.uploads]
 sftp = "{uploads}"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Final
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -13,9 +13,8 @@ from esb.config.specs.targets import ParkedWrites, TargetSpec
 from esb.config.toml.keys import struct_keys
 from esb.config.ways import used_targets
 from esb.config.writes import target_may_change
-from esb.errors import OptionError
+from esb.plugin.component import Component
 
-REPEATED_UPLOAD: Final = "W850"
 _BAD_GATEWAYS: Final = frozenset({502, 520})
 """A gateway has got no valid response (RFC 9110, 15.6.3), as when its server ends after the work. Cloudflare says that
 with 520."""
@@ -43,17 +42,19 @@ def find_unanswered(config: Config) -> Iterator[TargetSpec]:
     for target in config.targets.values():
         if target.name in harmless or _has_answer(config, target) or passes_on(config, target.name):
             continue
-        if not recognises_repeats(target) or _may_upload_twice(target):
+        if not _recognises_repeats(target):
             yield target
 
 
-def recognises_repeats(target: TargetSpec) -> bool:
-    """Whether the receiver can recognise a repeated delivery. A target with headers must send the id in one of them."""
-    component = target.component
-    if component.idempotent == "yes" or (target.batch is not None and target.batch.form == "bulk"):
-        return True
-    sends_id = target.id_header is not None or "headers" not in struct_keys(component.options)
-    return component.idempotent == "by id" and sends_id
+def is_repeat_harmless(component: Component[Any], options: Any) -> bool:
+    """Whether a target with these options makes sure that a repeated delivery has no further effect."""
+    declared = component.safe_to_repeat
+    return component.idempotent == "yes" or (declared is not None and declared(options))
+
+
+def takes_id_header(component: Component[Any]) -> bool:
+    """Whether a target sends the delivery id in the header that `id_header` names."""
+    return component.idempotent == "by id" and "headers" in struct_keys(component.options)
 
 
 def find_unsure_statuses(config: Config, target: TargetSpec) -> frozenset[int]:
@@ -68,15 +69,21 @@ def find_unsure_statuses(config: Config, target: TargetSpec) -> frozenset[int]:
     return frozenset(status for status in _BAD_GATEWAYS if str(status) not in classified)
 
 
-def is_about_uploads(warning: OptionError) -> bool:
-    """Whether a component's warning says that a file may be uploaded twice."""
-    return warning.problems[0].code == REPEATED_UPLOAD
+def _recognises_repeats(target: TargetSpec) -> bool:
+    """Whether a repeated delivery is known to have no further effect.
+
+    An id that is merely sent proves nothing, but with `id_header` the user states that the receiver honours it. In a
+    bulk request the id names the document.
+    """
+    is_bulk = target.batch is not None and target.batch.form == "bulk"
+    has_id_header = target.id_header is not None and takes_id_header(target.component)
+    return is_bulk or has_id_header or is_repeat_harmless(target.component, target.options)
 
 
 def _has_answer(config: Config, target: TargetSpec) -> bool:
     """Whether a key of the target or of its retry policy says what follows an unknown outcome."""
     has_key = target.safe_to_repeat is not None or target.ask_first is not None
-    return has_key or target.is_safe_to_repeat or target.retry not in config.retry or _states_unknown(config, target)
+    return has_key or target.only_reads or target.retry not in config.retry or _states_unknown(config, target)
 
 
 def _states_unknown(config: Config, target: TargetSpec) -> bool:
@@ -84,24 +91,15 @@ def _states_unknown(config: Config, target: TargetSpec) -> bool:
     return target.retry in config.retry and "unknown" in config.raw_section("retry", target.retry)
 
 
-def _may_upload_twice(target: TargetSpec) -> bool:
-    """Whether the component warns that it cannot recognise a file which the receiver has taken away."""
-    declared = target.component.warnings
-    try:
-        return declared is not None and any(map(is_about_uploads, declared(target.options)))
-    except OptionError:  # the check of the target reports it
-        return False
-
-
 def _with_default(config: Config, target: TargetSpec) -> TargetSpec:
     """Gives a target the first answer of `[defaults]` that it can use.
 
-    `safe_to_repeat = true` there leaves the decision to the retry policy, because that of a route may park.
+    `safe_to_repeat = true` there leaves the decision to the retry policy, because that of a route may park. A default
+    header says nothing about the consumers behind a broker.
     """
     defaults = config.defaults
-    with_header = replace(target, id_header=defaults.id_header)
-    if recognises_repeats(with_header) and not recognises_repeats(target):
-        return with_header
+    if defaults.id_header is not None and takes_id_header(target.component) and "broker" not in target.traits:
+        return replace(target, id_header=defaults.id_header)
     question = defaults.ask_first
     is_member = any(target.name in group.members for group in config.targets.values())
     if question is not None and question.target != target.name and not is_member:

@@ -28,6 +28,7 @@ PUT = 'http = "PUT http://127.0.0.1:9001/orders/{body.id}"\n'
 TCP = 'tcp = "127.0.0.1:9001"\n'
 TABLE = 'sql = "sqlite:///shop.db"\ntable = "orders"\n'
 UPLOAD = 'ftp = "ftp://esb@127.0.0.1:9001/in"\npassword = "secret:login"\n'
+QUEUE = 'amqp = "amqp://127.0.0.1:9001"\nrouting_key = "orders"\n'
 GROUP = f'any_of = ["a", "b"]\n[target.a]\n{POST}[target.b]\n{POST}'
 PARK = "safe_to_repeat = false\n"
 REPEAT = "safe_to_repeat = true\n"
@@ -87,6 +88,11 @@ def test_the_default_header_and_question_go_only_to_a_target_that_needs_them(tmp
 
 def test_a_default_header_is_no_answer_for_a_protocol_without_headers(tmp_path):
     assert [finding.code for finding in read(tmp_path, TCP, KEY)[1]] == ["W302"]
+
+
+def test_only_its_own_header_answers_for_a_broker(tmp_path):
+    assert [finding.code for finding in read(tmp_path, QUEUE, KEY)[1]] == ["W302"]
+    assert read(tmp_path, QUEUE + KEY)[1] == []
 
 
 def test_a_default_question_may_build_its_request(tmp_path):

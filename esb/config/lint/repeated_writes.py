@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from esb.config.lost_responses import REPEATED_UPLOAD, find_unanswered, recognises_repeats
+from esb.config.lost_responses import find_unanswered, takes_id_header
 from esb.config.model import Config
 from esb.config.specs.targets import TargetSpec
 from esb.config.toml.answers import Answer, offer_answers
@@ -24,10 +24,10 @@ def check_repeated_writes(config: Config, diagnostics: Diagnostics) -> None:
     if config.defaults.safe_to_repeat:
         return
     for target in find_unanswered(config):
-        if recognises_repeats(target):
+        if "receipts" in struct_keys(target.component.options):
             message = f'after a crash, target "{target.name}" may upload a file again that the receiver has taken away'
             hint = offer_answers([_RECEIPTS, _PARK, _REPEAT], "the target")
-            diagnostics.block(target.place, REPEATED_UPLOAD, message, hint, key=True)
+            diagnostics.block(target.place, "W850", message, hint, key=True)
         else:
             message = f'if a response gets lost, target "{target.name}" may receive a message twice'
             hint = offer_answers(_list_answers(target), "the target")
@@ -36,7 +36,7 @@ def check_repeated_writes(config: Config, diagnostics: Diagnostics) -> None:
 
 def _list_answers(target: TargetSpec) -> Sequence[Answer]:
     """Returns the answers to W302 that the target's adapter allows, the usual one first."""
-    if target.component.idempotent == "by id":
+    if takes_id_header(target.component):
         return [_PARK, _ID_HEADER, _REPEAT]
     if "id_column" in struct_keys(target.component.options):
         return [_ID_COLUMN, _PARK, _REPEAT]

@@ -97,6 +97,7 @@ def read_target(context: ParseContext, name: str, value: Mapping[str, Any]) -> T
         accepts=section.text("accepts", None),
         acknowledged_within=section.quantity("acknowledged_within", Duration),
         ask_first=_read_question(context, found.common_keys.get("ask_first"), (*place, "ask_first")),
+        may_lose=section.flag("may_lose"),
         only_reads=section.flag("only_reads"),
         safe_to_repeat=section.flag("safe_to_repeat") if "safe_to_repeat" in section.value else None,
     )

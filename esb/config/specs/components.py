@@ -114,6 +114,7 @@ class SourceSpec(ComponentSpec, frozen=True, kw_only=True, dict=True):
     every: Duration | None = None
     auth: str | None = None
     is_open: bool = False  # other machines may send without a login
+    may_lose: bool = False  # the user accepts that nothing confirms a message
     placement: str | None = None
     is_sole_reader: bool = False  # of a queue whose messages lead to an order
     window: OpeningHours | None = None

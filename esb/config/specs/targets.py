@@ -104,6 +104,7 @@ class TargetSpec(ComponentSpec, frozen=True, kw_only=True):
     ask_first: AskFirst | None = None
     only_reads: bool = False
     safe_to_repeat: bool | None = None
+    may_lose: bool = False  # the user accepts that nothing confirms a delivery
     parks: ParkedWrites = ""  # after an unknown outcome, whatever the retry policy says
 
     @property

@@ -63,7 +63,7 @@ ROUTE: Final = TEMPLATE_KEYS | frozenset(
         "expires", "retry", "bad", "unmatched", "missing", "match", "from", "do", "cases", "to", "off", "paused",
     }
 )  # fmt: skip
-SOURCE: Final = frozenset({"limit", "quota", "deprecated", "sunset", "successor", "open"}) | frozenset(
+SOURCE: Final = frozenset({"limit", "quota", "deprecated", "sunset", "successor", "open", "may_lose"}) | frozenset(
     {"window", "except", "reply", "once", "every", "auth", "placement", "node", "name", "sender", "digest"}
 )
 TARGET: Final = frozenset(
@@ -71,7 +71,7 @@ TARGET: Final = frozenset(
         "auth", "limit", "concurrency", "order_by", "when_stuck", "retry", "timeout", "owner", "about", "off", "paused",
         "open_after", "probe_every", "batch", "do", "id_header", "expires", "backlog", "partitions", "policy",
         "accepts", "window", "except", "acknowledged_within", "dead_letters", "ask_first", "only_reads", "like",
-        "safe_to_repeat", "was",
+        "safe_to_repeat", "was", "may_lose",
     }
 )  # fmt: skip
 GIVEN: Final = frozenset({"file", "text", "header", "source", "before"})

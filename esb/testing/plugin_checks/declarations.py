@@ -1,4 +1,4 @@
-"""The rules that let `esb check` know an adapter: its files, its location and its secrets."""
+"""The rules that let `esb check` know an adapter: its files, its location, its secrets and its promises."""
 
 from __future__ import annotations
 
@@ -12,6 +12,8 @@ from msgspec.structs import fields
 from esb.clock import SystemClock
 from esb.config.lint.component_files import check_component_files
 from esb.config.lint.named_files import find_missing_files
+from esb.config.lost_responses import is_repeat_harmless
+from esb.config.specs.components import ComponentSpec
 from esb.engine.routing.component_services import BusServices
 from esb.errors import ConfigError
 from esb.network.tls import Tls
@@ -27,7 +29,7 @@ _SECRET_OPTION: Final = re.compile(r"(.+_)?(password|passphrase|secret|token|api
 
 
 def check_declarations(trial: ComponentTrial) -> None:
-    """Checks that a source or a target declares its files, location, secrets and servers, without opening it."""
+    """Checks that a source or a target declares its files, location, secrets, servers and promises. Opens nothing."""
     with trial.report.rule("esb check names a file that is missing") as seen:
         seen += _try_missing_files(trial)
     with trial.report.rule("esb check finds a route that feeds itself") as seen:
@@ -36,6 +38,10 @@ def check_declarations(trial: ComponentTrial) -> None:
         _try_secret_names(trial)
     with trial.report.rule("esb check finds a login without TLS") as seen:
         seen.append(_try_remotes(trial))
+    with trial.report.rule("esb check asks about what may be doubled or lost") as seen:
+        spec = trial.spec(Example(trial.component).load(trial.new_folder(), trial.registry))
+        seen.append(_try_repeated_deliveries(spec) if trial.component.kind == "target" else _try_repeated_items(spec))
+        _try_confirmation(trial, spec)
 
 
 def _options_of_type(trial: ComponentTrial, kind: type) -> Iterator[str]:
@@ -106,3 +112,30 @@ def _try_secret_names(trial: ComponentTrial) -> None:
     for key in _options_of_type(trial, str):
         if _SECRET_OPTION.fullmatch(key):
             raise Violation(f"the option {key} is a plain string. Give it the type Secret, and call context.secret")
+
+
+def _try_repeated_deliveries(spec: ComponentSpec) -> str:
+    if not is_repeat_harmless(spec.component, spec.options):
+        return 'users must write safe_to_repeat. Declare idempotent="yes" only if a repeat surely has no effect'
+    if "broker" in spec.traits:
+        raise Violation('the consumers of a broker get a repeat too. Declare idempotent="by id" or "no"')
+    return "it declares that a repeat has no effect"
+
+
+def _try_repeated_items(spec: ComponentSpec) -> str:
+    if not spec.traits.isdisjoint(("repeated items", "repeated lists")):
+        return "users must write once"
+    return 'it brings each item once. If each run brings all items again, declare the trait "repeated items"'
+
+
+def _try_confirmation(trial: ComponentTrial, spec: ComponentSpec) -> None:
+    """Requires the trait "unconfirmed" if the sample shows a protocol without answers. A source that polls needs none,
+    and neither does a target that calls no other system.
+    """
+    component = trial.component
+    if component.kind == "source":
+        is_silent = not trial.sample.verdicts and "polls" not in spec.traits and component.rereads is None
+    else:
+        is_silent = set(trial.sample.moves) == {"yes"} and component.calls is not None
+    if is_silent and "unconfirmed" not in spec.traits:
+        raise Violation('its protocol has no confirmation. Declare traits=lambda options: ["unconfirmed"]')

@@ -15,7 +15,7 @@ import msgspec
 from msgspec import field
 from msgspec.structs import asdict, replace
 
-from esb.config.toml.keys import struct_keys
+from esb.config.lost_responses import is_repeat_harmless, takes_id_header
 from esb.engine.delivery.delivery_builder import compile_templates
 from esb.engine.routing.compiled_route import fill_template
 from esb.engine.routing.component_services import BusServices
@@ -112,10 +112,7 @@ class TargetSession:
     @property
     def may_repeat(self) -> bool:
         """Whether a message that arrives twice does no harm."""
-        component = self._trial.component
-        return component.idempotent == "yes" or bool(
-            component.safe_to_repeat and component.safe_to_repeat(self._spec.options)
-        )
+        return is_repeat_harmless(self._trial.component, self._spec.options)
 
     @property
     def concurrency(self) -> int:
@@ -343,9 +340,7 @@ def _options_for_id(trial: ComponentTrial) -> dict[str, str]:
 
     A target with the option `headers` only has to send its id then.
     """
-    component = trial.component
-    needs_name = component.idempotent == "by id" and "headers" in struct_keys(component.options)
-    if needs_name and trial.sample.target_peer and "id_header" not in trial.sample.options:
+    if takes_id_header(trial.component) and trial.sample.target_peer and "id_header" not in trial.sample.options:
         return {"id_header": "Idempotency-Key"}
     return {}
 

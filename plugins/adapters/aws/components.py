@@ -178,7 +178,6 @@ S3_TARGET: Final = Component(
     probe=probe_bucket,
     responds=lambda options: "no",
     idempotent="by id",
-    safe_to_repeat=lambda options: True,
     order_by=lambda options: waiting_order(options.url, options),
     overwrites=lambda options: overwritten_key(options.url, options),
     sample=replace(_SAMPLE, target_peer=s3_peer.target_peer, moves=("yes", "no", "later", "silence", "close", "late")),

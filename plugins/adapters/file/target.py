@@ -348,5 +348,5 @@ TARGET = Component(
         moves=("yes",),
     ),
     example='[target.archive]\nfile = "archive"\nname = "{message.id}.json"',
-    idempotent="by id",
+    idempotent="yes",  # it finds its own file, or the delivery in its journal
 )

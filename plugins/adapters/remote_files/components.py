@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
 from functools import partial
 from itertools import count
@@ -40,7 +40,6 @@ from esb import (
     Context,
     Location,
     Move,
-    OptionError,
     Remote,
     Sample,
     Script,
@@ -190,12 +189,6 @@ def _locations(options: ServerOptions, names: str | Sequence[str], recursive: bo
     )
 
 
-def _target_warnings(options: TargetOptions) -> Iterator[OptionError]:
-    yield from path_warnings(options.url, options)
-    if options.receipts is None:
-        yield OptionError("", "a file may be uploaded twice", code="W850")
-
-
 def _example(section: str) -> str:
     head = 'esb = 2\n\n[defaults]\nowner = "integration@example.org"\n\n[secrets]\nlogin = "file:secrets/login"'
     return f"{head}\n\n{section}\n"
@@ -262,9 +255,10 @@ def _target(name: str, about: str, options: type[Any], library: str, server: str
         probe=probe,
         needs={library: name},
         idempotent="by id",
+        safe_to_repeat=lambda options: options.receipts is not None,  # with `false` the user accepts a second file
         order_by=lambda options: waiting_order(options.url, options),
         overwrites=lambda options: overwritten_key(options.url, options),
-        warnings=_target_warnings,
+        warnings=lambda options: path_warnings(options.url, options),
         sample=_sample(name),
         example=_example(f'[target.partner]\n{server}\nname = "{{message.id}}.edi"\nreceipts = "~/esb-receipts"'),
     )

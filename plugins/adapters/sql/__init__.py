@@ -90,8 +90,8 @@ def position(options: SqlSource, checkpoint: bytes | None, reset: bytes | None) 
 def source_traits(options: SqlSource) -> list[Trait]:
     """The traits of a source. One that only listens is not reopened, because it would lose notifications."""
     if options.export is not None:
-        return ["polls", "runs at reset"]
-    return ["polls", "runs at open"] if options.table or options.query else ["polls"]
+        return ["polls", "runs at reset", "repeated lists"]
+    return ["polls", "runs at open"] if options.table or options.query else ["polls", "unconfirmed"]
 
 
 def source_peer(folder: Path) -> AbstractAsyncContextManager[SourcePeer]:

@@ -60,12 +60,14 @@ def is_astm(frame: Frame | FrameName | None) -> bool:
 
 
 def source_traits(options: Any) -> list[Trait]:
-    """The traits of a source with the option `frame`."""
-    return ["line"] if is_astm(options.frame) else []
+    """The traits of a source with the options `frame` and `ack`. ASTM has its own acknowledgements."""
+    if is_astm(options.frame):
+        return ["line"]
+    return [] if options.ack else ["unconfirmed"]
 
 
 def target_traits(options: Any) -> list[Trait]:
-    return ["ordered", *source_traits(options)]
+    return ["ordered"] if options.answer else ["ordered", *source_traits(options)]
 
 
 def read_dialect(frame: Frame | FrameName | None, ack: str, nak: str, *, answer: bool = False) -> Dialect:

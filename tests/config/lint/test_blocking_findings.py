@@ -97,6 +97,7 @@ ENRICH = '{ enrich = "items", with = "{body.sku}", into = "body.item" }'
 TABLE = '[target.erp]\nsql = "sqlite:///shop.db"\ntable = "t"\nupsert = "sku"\n'
 SSO = '[auth.sso]\noidc = "https://login.example.org"\nid = "esb"\n[group.sales]\n'
 LDAP = '[auth.corp]\nldap = "ldaps://dc.example.org"\nbase = "DC=example,DC=org"\n'
+TIMER = 'every = "1h", body = "[]"'
 SIX_FIELDS = 'cron = "30 6 * * * *"'
 
 
@@ -197,7 +198,9 @@ TRIALS = [
     sending("W951", 'http = "PUT https://erp.example.org/{urlEncode(body.id)}"', [("urlEncode(body.id)", "body.id")]),
     Trial(
         "W951",
-        ERP + route(source='poll = "POST https://erp.example.org", every = "1m", body = "a={urlEncode(\'b\')}"'),
+        ERP
+        + "safe_to_repeat = true\n"
+        + route(source='poll = "POST https://erp.example.org", every = "1m", body = "a={urlEncode(\'b\')}"'),
         [("urlEncode", "@")],
     ),
     Trial(
@@ -205,6 +208,12 @@ TRIALS = [
         ERP + route('{ read = "csv" }', '{ split = "rows" }', '{ write = "json" }', source='file = "in"'),
         [('"rows"', '"rows", @'), IN_ROUTE, IN_ROUTE],
     ),
+    Trial(
+        "W954", ERP + route(JSON, source='poll = "GET https://a.example.org", items = "body"'), [IN_ROUTE, IN_TARGET]
+    ),
+    Trial("W954", ERP + route(JSON, '{ split = "body" }', source=TIMER), [('"body"', '"body", @'), IN_TARGET]),
+    Trial("W855", ERP + route(source='tcp = "127.0.0.1:4001", frame = "crlf"'), [IN_FROM] * 2),
+    sending("W855", 'serial = "/dev/ttyS1"\nframe = "lf"\norder_by = "all"\nsafe_to_repeat = false', [IN_TARGET] * 2),
     sending("W963", 'file = "{body.kind}"', [('"{body.kind}"', "@")]),
 ]
 
@@ -267,7 +276,7 @@ LISTENING = {
     "http": 'http = "POST /orders"',
     "soap": 'soap = "orders.wsdl", path = "/orders"',
     "mllp": 'mllp = "HOST:2575"',
-    "tcp": 'tcp = "HOST:4001"',
+    "tcp": 'tcp = "HOST:4001", may_lose = true',
     "smtp": 'smtp = "HOST:2525"',
 }
 
@@ -308,7 +317,7 @@ async def test_only_tls_that_asks_for_certificates_is_a_login(
 @pytest.mark.parametrize(
     "text",
     [
-        ERP + route(source='tcp = "192.0.2.7:4001", dial = true'),
+        ERP + route(source='tcp = "192.0.2.7:4001", dial = true, may_lose = true'),
         f'[bus]\nhttp = ":8080"\n{ERP}' + route(source='file = "in"'),
         '[target.erp]\nfile = "out"\nname = "all.txt"\nappend = true\n' + route(JSON, '{ write = "json", indent = 2 }'),
         f'{ERP}batch = {{ as = "ndjson" }}\n' + route(JSON, '{ write = "json", indent = 2 }'),

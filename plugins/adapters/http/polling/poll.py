@@ -13,7 +13,7 @@ from esb_plugins.adapters.http.peers import poll_peer
 from esb_plugins.adapters.http.polling.poll_options import HttpPoll, check_options
 from esb_plugins.adapters.http.polling.poll_request import body_warnings
 
-from esb import Component, Context, Reach, Remote, Sample, Source
+from esb import Component, Context, Reach, Remote, Sample, Source, Trait
 
 
 @asynccontextmanager
@@ -44,6 +44,13 @@ def _describe_position(options: HttpPoll, checkpoint: bytes | None, reset: bytes
     return describe_position(options, checkpoint, reset)
 
 
+def _repeat_traits(options: HttpPoll) -> list[Trait]:
+    """Returns the trait of a source whose polls bring the same items again, without recognising them."""
+    if not options.has_position:
+        return ["repeated items"]
+    return ["repeated lists"] if options.has_overlap and options.items is None else []
+
+
 POLL: Final = Component(
     kind="source",
     name="poll",
@@ -57,7 +64,7 @@ POLL: Final = Component(
     secret_options=("poll", "headers"),
     open=open_source,
     trusted=True,
-    traits=lambda options: ["http", "polls", "runs at open"],
+    traits=lambda options: ["http", "polls", "runs at open", *_repeat_traits(options)],
     check=check_options,
     warnings=body_warnings,
     position=_describe_position,

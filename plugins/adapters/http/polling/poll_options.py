@@ -18,6 +18,8 @@ _CALL: Final = re.compile(
     r"(?:GET|POST) +(https?://[^/?#{}\s]+(?:[^\t\n\r{]|\{[^{}]*\}|\{(?![^{}]*\}))*)", re.IGNORECASE
 )
 _USES_WINDOW: Final = re.compile(r"(?<![\w./])period\.(?:start|end)\b(?!=[^=])")
+_USES_STATE: Final = re.compile(r"(?<![\w./])state[.\[]")
+_USES_ITEM: Final = re.compile(r"""(?<![\w."'])item\b""")
 
 
 class HttpPoll(Struct, frozen=True, forbid_unknown_fields=True):
@@ -81,6 +83,13 @@ class HttpPoll(Struct, frozen=True, forbid_unknown_fields=True):
     def sends_window_end(self) -> bool:
         """Whether the request has `period.end`, so that a later repeat leaves out the items that have come since."""
         return "period.end" in _USES_WINDOW.findall(self.request_texts)
+
+    @property
+    def has_position(self) -> bool:
+        """Whether a poll knows what earlier polls have brought: its request changes, or it remembers each item."""
+        sends_state = bool(self.state) and _USES_STATE.search(self.request_texts) is not None
+        knows_items = self.items is not None and any(map(_USES_ITEM.search, self.state.values()))
+        return sends_state or knows_items or self.period is not None
 
     @property
     def has_overlap(self) -> bool:
