@@ -32,7 +32,6 @@ from esb.config.file_paths import (
 )
 from esb.config.model import Config
 from esb.config.sections.files.config_files import compute_hashes
-from esb.config.specs.bus import BusSettings
 from esb.config.stored_tables import read_kept_tables, read_stored_tables
 from esb.config.toml import syntax
 from esb.errors import ConfigError
@@ -69,12 +68,12 @@ def library_folders(file: Path) -> list[Path]:
     return [file.parent / folder for folder in named if isinstance(folder, str)] if isinstance(named, list) else []
 
 
-def read_time_zone(file: Path) -> str:
+def read_time_zone(file: Path) -> str | None:
     """`[bus] time_zone` of a configuration, which may have errors. The file of the environment may name another one."""
     environment = current_environment()
     overlay = read_bus_section(overlay_path(file, environment)) if environment else {}
-    zone = {**read_bus_section(file), **overlay}.get("time_zone", BusSettings().time_zone)
-    return str(zone)
+    zone = {**read_bus_section(file), **overlay}.get("time_zone")
+    return None if zone is None else str(zone)
 
 
 def hash_files(file: Path) -> str:

@@ -141,14 +141,27 @@ def load_newest(lookup: DatabaseLookup) -> None:
         if not is_outdated(saved):
             return
         version = _read_version(saved.file)
-        try:
-            read_at, content = msgspec.msgpack.decode(read_sealed(saved.file), type=tuple[float, bytes])
-        except msgspec.DecodeError as error:
-            raise StoreError(f"{saved.file} is damaged: {error}") from error
-        result = QueryResult(content, read_at)
+        result = _read_result(saved.file)
         result.index(lookup.indexer)
         saved.newest = result
         saved.file_version = version
+
+
+def _read_result(file: Path) -> QueryResult:
+    try:
+        read_at, content = msgspec.msgpack.decode(read_sealed(file), type=tuple[float, bytes])
+    except msgspec.DecodeError as error:
+        raise StoreError(f"{file} is damaged: {error}") from error
+    return QueryResult(content, read_at)
+
+
+def had_rows(lookup: DatabaseLookup) -> bool:
+    """Whether the last saved result of a lookup has any rows, also if it is that of a former query. Blocks."""
+    with suppress(EsbError, OSError):
+        files = lookup.saved.file.parent.glob(f"{lookup.name}.*{RESULTS_SUFFIX}")
+        last = max(files, key=lambda file: file.stat().st_mtime_ns, default=None)
+        return last is not None and _read_result(last).content.count(b"\n") > 1
+    return False
 
 
 def has_saved(lookup: DatabaseLookup, content: bytes) -> bool:

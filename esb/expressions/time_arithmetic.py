@@ -17,7 +17,8 @@ from esb.expressions.values import (
     timestamp_ns,
     zone_of,
 )
-from esb.message.values.days import as_day_or_time, day_in, moment_in
+from esb.message.values.days import as_day_or_time, moment_in, shown_in
+from esb.message.values.unchosen_zone import sent_offset_of, zone_keeping_offset
 
 NS_PER_DAY: Final = 86_400 * 10**9
 _MAX_DURATION_NS: Final = 315_576_000_000 * 10**9
@@ -96,7 +97,7 @@ def _add_duration(value: Any, span: timedelta, zone: tzinfo | None) -> date | ti
     moment = value if isinstance(value, datetime) else as_bus_time(start, zone)
     if days:
         zone = zone or zone_of(moment)
-        moment = on_other_day(moment, days_later(day_in(moment, zone), days), zone)
+        moment = on_other_day(moment, days_later(shown_in(moment_in(moment, zone), zone).date(), days), zone)
     return _move(moment, nanoseconds - days * NS_PER_DAY)
 
 
@@ -117,8 +118,11 @@ def _with_offset(value: date, zone: tzinfo | None) -> datetime:
 
 def as_bus_time(value: date, zone: tzinfo | None) -> datetime:
     """A day or a time as a timestamp in the zone of the bus. Raises ExpressionError."""
-    moment = checked_timestamp(timestamp_ns(_with_offset(value, zone)))
-    return moment if zone is None else in_zone(moment, zone, is_written=True)
+    sent = _with_offset(value, zone)
+    moment = checked_timestamp(timestamp_ns(sent))
+    if zone is None:
+        return moment
+    return in_zone(moment, zone_keeping_offset(zone, sent_offset_of(sent)), is_written=True)
 
 
 def _move(moment: datetime, nanoseconds: int) -> datetime:

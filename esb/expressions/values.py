@@ -9,6 +9,7 @@ from functools import lru_cache
 from typing import Any, Final, TypeGuard
 
 from esb.message.values.typed_values import DeclaredText
+from esb.message.values.unchosen_zone import UnchosenZone
 from esb.message.values.value_rules import key_of, letters_of
 
 INT_MIN: Final = -(2**63)
@@ -207,6 +208,7 @@ class ZoneOffset(tzinfo):
     def __init__(self, zone: tzinfo, offset: timedelta, is_written: bool = False) -> None:
         self.zone = zone
         self.is_written = is_written
+        self.sent_offset = zone.sent_offset if isinstance(zone, UnchosenZone) else None
         self._offset = offset
 
     def utcoffset(self, _: datetime | None) -> timedelta:

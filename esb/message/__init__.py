@@ -13,7 +13,7 @@ The other modules have one topic each:
 - Headers: `header_lines.py`, `header_texts.py`, `passed_headers.py`.
 - Requests to targets: `built_request.py`, `caller_rules.py`, `exchange.py`, `refusal_words.py`, `sent_secrets.py`.
 - Planning: `bus_state.py`, `delivery_marks.py`, `time_limit.py`.
-- What esb has assumed for a message: `guesses.py`, `delivery_guesses.py`.
+- What esb has assumed for a message: `guesses.py`, `delivery_guesses.py`, `vanished_rows.py`.
 - Schemas: `schemas.py`, `proto_compiler.py`.
 - Encryption at rest: `cipher.py`.
 - The folder for temporary files: `temporary_files.py`.

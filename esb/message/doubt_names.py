@@ -46,6 +46,7 @@ DOUBTS: Final[Mapping[str, tuple[str, ...]]] = {
         "the key seems to be only in the first row",
         "the items without a key become one message",
     ),
+    "empty-list": ("so the statement would change every row",),
     "empty-value": ("is empty, which makes < and > false",),
     "expired": ("a message is delivered after its sender's expiration",),
     "formula": ("a spreadsheet would run as a formula",),
@@ -84,7 +85,11 @@ DOUBTS: Final[Mapping[str, tuple[str, ...]]] = {
     "same-id": ("two sources have brought a message with the same ID",),
     "shifted-cells": ("a row that is too long only ends in empty cells", "a value in a nameless last column"),
     # It comes first, because a cell with such a time has also "lost its value".
-    "time-zone": ("a time of the database is taken for one of the bus", "the hour in which the clocks change"),
+    "time-zone": (
+        "a time of the database is taken for one of the bus",
+        "the hour in which the clocks change",
+        "gets another day in UTC",
+    ),
     "spreadsheet-cell": ("has lost its value", "resembles a key that a spreadsheet has shortened"),
     "split-condition": ("a message continues whole, because the if of its split",),
     "title-row": ("a line below the header looks like a title",),

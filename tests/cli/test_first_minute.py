@@ -158,6 +158,12 @@ def test_a_new_project_has_the_zone_of_the_machine(tmp_path: Path, given: str, z
     assert (settings.time_zone, settings.typed_times) == (zone, "local")
 
 
+def test_a_new_project_keeps_its_store_and_its_secrets_out_of_git(tmp_path: Path) -> None:
+    CliRunner().invoke(esb, ["init", str(tmp_path)])
+    data = load_config(tmp_path / "routes.toml")[0].bus.data
+    assert {f"/{data}/", "/secrets/"} <= set((tmp_path / ".gitignore").read_text().splitlines())
+
+
 def test_the_help_has_a_dozen_commands_and_leads_to_the_rest() -> None:
     short = call("--help").output
     assert sum(f"\n  {name} " in short for name in COMMANDS) <= 12

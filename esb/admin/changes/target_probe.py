@@ -40,11 +40,13 @@ class LookupProbe(Struct, frozen=True):
     """The part of the bus that connects to the databases of SQL lookups.
 
     `connect` logs in to the database of the lookup with this name. It blocks. `read_ahead` reads the lookups whose
-    query is new in this configuration.
+    query is new in this configuration. `accept` reads the lookup with this name, and uses its rows however few they
+    are.
     """
 
     connect: Callable[[str], object]
     read_ahead: Callable[[Config], Awaitable[None]]
+    accept: Callable[[str], Awaitable[None]]
 
 
 async def probe_target(spec: TargetSpec, services: BusServices) -> tuple[bool | None, str]:

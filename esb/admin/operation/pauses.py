@@ -9,6 +9,7 @@ from functools import partial
 from typing import NotRequired
 
 from esb.admin.api.name_fields import TargetName, show_scoped, translate_names
+from esb.admin.changes.target_probe import LookupProbe
 from esb.admin.changes.waiting_report import UpdateReport, describe_total
 from esb.admin.changes.waiting_update import compare_waiting
 from esb.admin.control_bus import ControlBus
@@ -18,6 +19,7 @@ from esb.admin.request_types import Action, PauseRequest, ResumeRequest
 from esb.admin.serializers import WithLater, WithNext
 from esb.admin.store import message_queries
 from esb.admin.store.held_marks import find_mark
+from esb.config.saved_results import select_database_lookups
 from esb.config.specs.routes import RouteSpec
 from esb.config.specs.targets import TargetSpec
 from esb.engine.delivery.flow_control import BY_OPENING_HOURS
@@ -63,6 +65,8 @@ async def resume(control: ControlBus, request: ResumeRequest) -> Resumed:
     """Ends a pause. `outdated` has the deliveries of a target that are now sent with old content."""
     if request["scope"] == "notice":
         return await _acknowledge(control, request)
+    if request["scope"] == "lookup":
+        return await _accept_rows(control, request)
     bus = control.require_bus()
     scope, name = _parse_scope(control, request)
     shown = f"{scope} {show_scoped(control.names, name, scope)}"
@@ -131,6 +135,14 @@ async def _acknowledge(control: ControlBus, request: ResumeRequest) -> Resumed:
     if control.bus is not None:
         control.bus.notices.forget(name)
     return {"resumed": f"notice {name}{effect}", "outdated": None, "next": "esb status"}
+
+
+async def _accept_rows(control: ControlBus, request: ResumeRequest) -> Resumed:
+    """Lets a SQL lookup use the rows that its database has now, however few they are."""
+    name = check_name("lookup", request.get("name", ""), select_database_lookups(control.config))
+    await control.require_bus().parts[LookupProbe].accept(name)
+    await control.record_action(parse_action(request, "resume"), f"lookup {name}")
+    return {"resumed": f"lookup {name}", "outdated": None, "next": "esb status"}
 
 
 async def _warn_of_outdated(control: ControlBus, target: str) -> UpdateReport | None:

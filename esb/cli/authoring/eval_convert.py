@@ -52,7 +52,7 @@ def _create_services(file: Path | None) -> BusServices:
     if file is not None:
         config, registry = load_config(file)
         return BusServices(config, registry, SystemClock())
-    zone = BusSettings().time_zone
+    zone = None
     try:
         found = find_config(None, os.environ)
         zone = read_time_zone(found)

@@ -16,6 +16,7 @@ from esb.expressions.library.cleansing import decimal
 from esb.expressions.library.date_functions import DateFunctions
 from esb.message.trees.item_scope import FileScope
 from esb.message.values.scalar_format import read_moment
+from esb.message.values.unchosen_zone import note_changed_day
 
 Kind = Literal["text", "int", "decimal", "boolean", "date", "timestamp", "list", "map"]
 Reader = Callable[[Any], Any]
@@ -45,9 +46,10 @@ def _int(value: Any) -> Any:
 
 
 def _date(value: Any) -> Any:
-    if isinstance(value, date):
-        return value.date() if isinstance(value, datetime) else value
-    return date.fromisoformat(_text(value))
+    if isinstance(value, datetime):
+        note_changed_day(value, value.tzinfo)
+        return value.date()
+    return value if isinstance(value, date) else date.fromisoformat(_text(value))
 
 
 def _timestamp(value: Any) -> Any:

@@ -36,7 +36,7 @@ def zone_warnings(config: Config, spec: ComponentSpec, expressions: ExpressionCh
     if is_timer or not is_utc(zone):
         found = list(spec.component.zone_warnings(spec.options, zone))
         yield from found if found and (not is_timer or _reads_day(config, spec, expressions)) else ()
-    elif named not in (None, "server", "UTC", "Etc/UTC") and "time_zone" not in config.raw_values.get("bus", {}):
+    elif named not in (None, "server", "UTC", "Etc/UTC") and config.bus.time_zone is None:
         message = f"the bus is in UTC, so a time without an offset is moved from UTC to {named}"
         answers = [
             (f'time_zone = "{named}"', "if such times in your messages are local time"),

@@ -133,7 +133,7 @@ class SettingsChecker:
         check_tracing(self._config, self._diagnostics)
         self._check_minimum(bus, ("approve",), 0, ("bus",))
         try:
-            ZoneInfo(bus.time_zone)
+            ZoneInfo("UTC" if bus.time_zone is None else bus.time_zone)
         except KeyError, ValueError, OSError:
             message = f'no time zone "{bus.time_zone}"'
             self._diagnostics.add(("bus", "time_zone"), "E173", message, 'write a name such as "Europe/Berlin"')

@@ -94,7 +94,7 @@ class BusSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     page_url: str = ""
     plugins: str | None = None
     library: tuple[str, ...] = ()
-    time_zone: str = "UTC"
+    time_zone: str | None = None
     typed_times: Literal["utc", "local"] = "local"
     drain: Duration = Duration(30)
     start: Literal["strict", "last-good"] = "strict"

@@ -1,5 +1,5 @@
 """The small working project that `esb init` writes: a configuration with a test, a routing table, a sample message,
-and a folder for adapters. `write_project` creates it from the files in this package."""
+a folder for adapters, and a `.gitignore`. `write_project` creates it from the files in this package."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ _TEMPLATES: Final = {
     "lookups/customers.csv": "lookups/customers.csv",
     "sample.xml": "sample.xml",
     "adapters.md": "adapters/README.md",
+    "gitignore.txt": ".gitignore",
 }
 _PORT: Final = "127.0.0.1:8080"
 _ZONE_WIDTH: Final = 33

@@ -122,6 +122,7 @@ class CopyPlanner:
             keep_doubt=context.decisions.keep_doubt,
             documents=[],
             lookup_log=context.decisions,
+            lookup_versions={},
         )
 
     def _plan(self, copy: Message, marks: Copy) -> tuple[NewMessage, PlanContext]:

@@ -1,7 +1,8 @@
 """Gives messages the rows of a SQL lookup, which a refresh may replace at any moment.
 
-A step reads the newest rows, and the decision log of its message records their time. The log of a message that waits
-also keeps the rows that its steps have used, so that these steps give the same result when they run again.
+A step reads the rows that are the newest at its first search, and the decision log of its message records their time.
+The log of a message that waits also keeps the rows that its steps have used, so that these steps give the same result
+when they run again.
 """
 
 from __future__ import annotations
@@ -92,8 +93,9 @@ class LiveLookup:
         lookup = self._lookup
         purpose = PURPOSE.get()
         result = lookup.newest
-        if purpose.preview_rows is not None:
-            result = purpose.preview_rows.setdefault(lookup.saved, result) or result
+        versions = WORK.get().lookup_versions if purpose.preview_rows is None else purpose.preview_rows
+        if versions is not None:
+            result = versions.setdefault(lookup.saved, result) or result
         if used is None:
             # A message from before 2.0 has no record. Its steps have used the rows in its configuration.
             return (lookup.in_folder or result) if purpose.is_restore else result

@@ -31,6 +31,7 @@ from esb.expressions.values import (
 from esb.message.delivery_marks import VARIABLES_KEY, without_variables
 from esb.message.message import Message
 from esb.message.values.typed_values import may_repeat
+from esb.message.values.unchosen_zone import UnchosenZone, unchosen_zone
 
 MAX_STORED_BYTES: Final = 1_000_000
 _MADE_WITH_VARIABLES: Final = ("part", "gathered", "route", "tap")
@@ -97,6 +98,8 @@ def _tagged(value: Any) -> Any:
             offset = value.utcoffset() or timedelta(0)
             zone_name = zone.key if isinstance(zone, ZoneInfo) else ""
             stored = ["timestamp", str(timestamp_ns(value)), zone_name, offset.total_seconds(), zone is not UTC]
+            if isinstance(zone, UnchosenZone):
+                return [*stored, is_written_in_zone(value), zone.sent_offset.total_seconds()]
             return [*stored, True] if is_written_in_zone(value) else stored
         case CalendarDuration():
             return ["days", str(duration_ns(value)), value.calendar_days]
@@ -118,10 +121,19 @@ def _tagged(value: Any) -> Any:
     raise MessageError(f"a variable holds a {type(value).__name__}, which cannot be stored", code="M820")
 
 
-def _timestamp(nanoseconds: str, zone: str, offset_s: float, has_zone: bool, is_written: bool = False) -> datetime:
+def _timestamp(
+    nanoseconds: str,
+    zone: str,
+    offset_s: float,
+    has_zone: bool,
+    is_written: bool = False,
+    sent_offset_s: float | None = None,
+) -> datetime:
     """Restores a timestamp from its stored fields."""
     moment = timestamp_from_ns(int(nanoseconds))
     offset = timezone(timedelta(seconds=offset_s))
+    if sent_offset_s is not None:
+        return in_zone(moment, unchosen_zone(timedelta(seconds=sent_offset_s)), is_written=is_written)
     if has_zone or is_written:
         return in_zone(moment, ZoneInfo(zone) if zone else offset, is_written=is_written)
     return moment.astimezone(offset) if offset_s else moment

@@ -203,7 +203,7 @@ class Carry:
     def _evaluate_and_record(self, name: str, program: Any, tree: Any, part: Part) -> Any:
         """Evaluates one expression, and records the documents and the SQL lookups that it has read."""
         log = DecisionLog()
-        work = replace(WORK.get(), lookup_log=log)
+        work = replace(WORK.get(), lookup_log=log, lookup_versions={})
         value = call_with(WORK, work, self._keep_documents, name, self._evaluate, program, tree, part)
         self._lookups[name] = log.lookups
         return value

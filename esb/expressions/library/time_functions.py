@@ -42,6 +42,7 @@ _ISO_DURATION: Final = re.compile(
 )
 _MONTHS_OR_YEARS: Final = re.compile(r"P(?:\d+Y|\d+M)|\d+ ?(?:y|mo|M)")
 _DAYS_OR_WEEKS: Final = re.compile(r"(\d{1,9}) ?([dw])", re.IGNORECASE)
+_NO_OFFSET: Final = timedelta(0)
 NS_PER_SECOND: Final = 10**9
 
 
@@ -53,6 +54,11 @@ def find_timestamp(text: str) -> datetime | None:
         return read_timestamp(text) if _TIMESTAMP.fullmatch(text) else None
     except ValueError, UnreadableValue:
         return None
+
+
+def written_offset(text: str) -> timedelta:
+    """The offset at the end of a text that `find_timestamp` has read."""
+    return (UTC if text[-1] in "Zz" else parse_zone(text[-6:])).utcoffset(None) or _NO_OFFSET
 
 
 def read_timestamp(text: str) -> datetime:
@@ -175,3 +181,4 @@ GETTERS: Final[Mapping[str, Callable[..., int]]] = {
     "getSeconds": _getter("getSeconds", lambda at: at.second, NS_PER_SECOND),
     "getMilliseconds": _milliseconds,
 }
+DAY_GETTERS: Final = frozenset(GETTERS) - {"getHours", "getMinutes", "getSeconds", "getMilliseconds"}

@@ -69,6 +69,13 @@ DECISIONS: Final = {
     "target-folder": Decision(
         label="Accept the folder", effect=_NEW_FOLDER, path="/resume", name_field="name", fields={"scope": "target"}
     ),
+    "lookup": Decision(
+        label="Accept the new rows",
+        effect="Check the table first. esb reads it now, and messages no longer find the rows that it lacks.",
+        path="/resume",
+        name_field="name",
+        fields={"scope": "lookup"},
+    ),
     "drift": Decision(
         label="Accept as normal",
         effect="The changes in the messages of this route are not reported again.",
@@ -100,6 +107,7 @@ DECISIONS: Final = {
     ),
 }
 _LOST_SHARE: Final = "D475"
+_VANISHED_ROWS: Final = "S691"
 
 
 def list_remedies(component: str, code: str, commands: Sequence[str], position_key: str = "") -> list[Remedy]:
@@ -148,3 +156,5 @@ def _of_code(component: str, code: str) -> Iterator[Remedy]:
     kind, _, name = component.partition(".")
     if code == _LOST_SHARE and kind in ("route", "target"):
         yield _decide(f"{kind}-folder", route_of(component) or name)
+    elif code == _VANISHED_ROWS and kind == "lookup":
+        yield _decide(kind, name)

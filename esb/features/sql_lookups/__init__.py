@@ -17,6 +17,7 @@ def esb_open(bus: Bus) -> None:
     from esb.features.sql_lookups.lookup_refresh import LookupRefresher, read_ahead
     from esb.features.sql_lookups.queries import probe_database
 
-    bus.parts.add(LookupProbe(partial(probe_database, bus), partial(read_ahead, bus)))
+    refresher = LookupRefresher(bus)
+    bus.parts.add(LookupProbe(partial(probe_database, bus), partial(read_ahead, bus), refresher.accept))
     if not bus.is_test:
-        bus.background["lookups from databases"] = LookupRefresher(bus).run
+        bus.background["lookups from databases"] = refresher.run

@@ -15,7 +15,7 @@ from esb.clock import SystemClock
 from esb.config.saved_results import list_database_lookups
 from esb.config.toml.diagnostics import suggest_name
 from esb.errors import EsbError, with_hint
-from esb.features.sql_lookups.queries import fetch
+from esb.features.sql_lookups.queries import RowsVanished, fetch
 from esb.redaction import Secrets
 
 
@@ -45,6 +45,9 @@ def lookups(names: Sequence[str], file: Path | None, as_json: bool) -> None:
         query, lookup = known[name]
         try:
             new = fetch(config.folder, query, lookup, secrets.read, SystemClock().now())
+        except RowsVanished as error:
+            advice = f"If the new rows are right, run esb resume lookup {name} while the bus is running"
+            raise CommandError(f"lookup {name}: {error}. {advice}", 1) from error
         except (EsbError, OSError) as error:
             raise CommandError(f"lookup {name}: {error}", 1) from error
         rows.append({"lookup": name, "state": "new" if new else "the same"})

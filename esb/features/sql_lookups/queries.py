@@ -13,7 +13,7 @@ from ssl import SSLContext
 from typing import Any, Final
 from uuid import UUID, uuid4
 
-from esb.config.saved_results import has_saved, new_result, save_result
+from esb.config.saved_results import had_rows, has_saved, new_result, save_result
 from esb.config.sections.tables.lookups import (
     SQLITE_PREFIX,
     LookupQuery,
@@ -26,6 +26,7 @@ from esb.config.tables.lost_values import UNCLEAR_OFFSET
 from esb.engine.bus import Bus
 from esb.errors import EsbError, Unavailable, describe
 from esb.message.values.database_zones import DatabaseZones, is_ambiguous
+from esb.message.vanished_rows import has_vanished
 from esb.network.egress import check_egress
 from esb.network.tls import Tls
 from esb.plugin.extras import install_hint
@@ -42,6 +43,12 @@ class LookupUnavailable(EsbError):
     """The rows of a lookup could not be read from its database. The old ones stay in use."""
 
     code = "S690"
+
+
+class RowsVanished(LookupUnavailable):
+    """A query returns suspiciously few rows. They are not used until an operator accepts them."""
+
+    code = "S691"
 
 
 def read_rows(
@@ -164,14 +171,40 @@ def probe_database(bus: Bus, name: str) -> None:
     _run_query(bus.config.folder, query, "SELECT 1", bus.services.secret)
 
 
-def fetch(folder: Path, query: LookupQuery, lookup: DatabaseLookup, secret: Callable[[str], str], now: float) -> bool:
+def fetch(
+    folder: Path,
+    query: LookupQuery,
+    lookup: DatabaseLookup,
+    secret: Callable[[str], str],
+    now: float,
+    *,
+    is_accepted: bool = False,
+) -> bool:
     """Replaces the rows of a lookup with those in its database, and returns whether they have changed. Blocks. Raises
-    LookupUnavailable when there are none, or none that the lookup can use; then its rows stay as they were."""
+    LookupUnavailable when there are none, or none that the lookup can use; then its rows stay as they were. Raises
+    RowsVanished for too few rows, unless an operator has accepted them."""
     content = _run_query(folder, query, query.options.sql, secret)
     if has_saved(lookup, content) and not lookup.fault:
         return False
     result = new_result(lookup, content, now)
-    if fault := result.index(lookup.indexer).fault:
-        raise LookupUnavailable(f"the rows from the database cannot be used: {fault}")
+    indexed = result.index(lookup.indexer)
+    if indexed.fault:
+        raise LookupUnavailable(f"the rows from the database cannot be used: {indexed.fault}")
+    if not is_accepted:
+        _require_enough(lookup, len(indexed.cells))
     save_result(lookup.saved, result)
     return True
+
+
+def _require_enough(lookup: DatabaseLookup, count: int) -> None:
+    """Raises RowsVanished if `count` rows are too few to replace those of a lookup.
+
+    A changed query may be meant to return fewer rows, so only its empty result is suspicious.
+    """
+    before = len(lookup.rows)
+    if not has_vanished(count, before):
+        return
+    if before:
+        raise RowsVanished(f"the query returns {count} of formerly {before} rows")
+    if lookup.fault and had_rows(lookup):
+        raise RowsVanished("the query returns no rows, but the lookup has had some")

@@ -11,6 +11,7 @@ from esb.message.caches import sized_cache
 from esb.message.dates.date_format import FRACTIONS, FormatPart, ParsedFormat, fraction_digits
 from esb.message.dates.names import ENGLISH, Language
 from esb.message.values.days import moment_in, shown_in
+from esb.message.values.unchosen_zone import note_changed_day
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _NUMBERS: Final = {
@@ -28,6 +29,9 @@ _NUMBERS: Final = {
 """The directives that show an attribute of a time: their place in a template of Python, and that attribute."""
 _NAMES: Final = frozenset("aAbhB")
 _OF_DAYS: Final = _NAMES | frozenset("Yymde")
+_OF_CALENDAR: Final = _OF_DAYS | frozenset("CGgjUuVWw")
+_OF_MOMENT: Final = frozenset(("z", ":z", "Z", "s"))
+"""With one of these the text names the same moment in every zone."""
 _Field = Callable[[Any, int], object]
 """Returns the value of a directive, from a day or a time and its nanosecond."""
 
@@ -42,12 +46,15 @@ class DateWriter:
         self._fields = [_field(part, form, language) for part in directives]
         self._all_fields = attrgetter(*attributes) if 0 < len(attributes) == len(directives) else None
         self._needs_time = not form.letters <= _OF_DAYS
+        self._makes_day = bool(form.letters & _OF_CALENDAR) and form.letters.isdisjoint(_OF_MOMENT)
 
     def write(self, value: date, zone: tzinfo) -> str:
         """Formats a day, or a time as the clocks of `zone` show it.
 
         A day is the same in every zone. Raises ValueError.
         """
+        if self._makes_day and isinstance(value, datetime):
+            note_changed_day(value, zone)
         shown = value
         if self._needs_time or type(value) is not date:
             shown = shown_in(moment_in(value, zone), zone)

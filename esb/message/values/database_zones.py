@@ -13,6 +13,7 @@ from msgspec import Struct
 
 from esb.errors import Problem
 from esb.message.guesses import WORK, Guess, note_guess, noting_guesses
+from esb.message.values.unchosen_zone import note_changed_day
 
 _TIME_TEXT: Final = re.compile(r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d(?::\d\d(?:\.\d{1,6})?)?(Z|[+-]\d\d:\d\d)?").fullmatch
 _SQLITE_CLOCK: Final = re.compile(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d").fullmatch
@@ -25,11 +26,13 @@ class DatabaseZones(Struct, frozen=True):
     """Converts times between a message and a database, each of which has its zone for times without an offset.
 
     Both zones are UTC unless `time_zone` names one. `has_time_texts` says that the database keeps times as texts.
+    `assumed` is the zone of the bus where it stands in for a zone that the database does not name.
     """
 
     bus: tzinfo = UTC
     database: tzinfo = UTC
     has_time_texts: bool = False
+    assumed: tzinfo | None = None
 
     @staticmethod
     def of(bus_zone: str, name: str | None, *, has_time_texts: bool) -> DatabaseZones:
@@ -61,6 +64,7 @@ class DatabaseZones(Struct, frozen=True):
         """A time of a message, as the clock of the database shows it. Raises ValueError and OverflowError."""
         if time.tzinfo is None and self.bus is self.database:
             return time
+        note_changed_day(time, self.assumed)
         is_kept = self.is_named and time.year in _NO_TIME
         return (time if is_kept else self.moment(time).astimezone(self.database)).replace(tzinfo=None)
 

@@ -12,6 +12,7 @@ from esb.message.dates.date_format import parse_format
 from esb.message.dates.reading import date_reader
 from esb.message.values.scalar_format import read_moment
 from esb.message.values.typed_values import TimeText
+from esb.message.values.unchosen_zone import day_as_sent, note_changed_day
 
 _DAY_CHARACTERS: Final = len("2026-12-24")
 _ISO_START: Final = re.compile(r"\d{4}-\d\d-\d\d", re.ASCII)
@@ -76,6 +77,7 @@ def day_in(value: date, zone: tzinfo) -> date:
     """The day of a time in a zone. A day, and a time without an offset, have the day that they name."""
     if not isinstance(value, datetime):
         return value
+    note_changed_day(value, zone)
     return value.date() if value.tzinfo is None else shown_in(value, zone).date()
 
 
@@ -85,6 +87,16 @@ def shown_in(moment: datetime, zone: tzinfo) -> datetime:
         return moment.astimezone(zone)
     except OverflowError:  # systems use the years 1 and 9999 for "no date", and a zone can be beyond both
         return moment
+
+
+def comparable_moments(values: Sequence[date], zone: tzinfo) -> list[datetime]:
+    """Returns days and times as moments, to compare them. A time next to one of the days is asked for its own day."""
+    days = {value for value in values if not isinstance(value, datetime)}
+    if days:
+        for time in (value for value in values if isinstance(value, datetime) and value.tzinfo is not None):
+            if day_as_sent(time) in days or shown_in(time, zone).date() in days:
+                note_changed_day(time, zone)
+    return [moment_in(value, zone) for value in values]
 
 
 def moment_in(value: date, zone: tzinfo) -> datetime:

@@ -11,7 +11,7 @@ from typing import Any, Final, TypeVar
 from esb.errors import ExpressionError, with_hint
 from esb.message.guesses import note_guess, without_guesses
 from esb.message.values import readings
-from esb.message.values.days import as_day_or_time, moment_in
+from esb.message.values.days import as_day_or_time, comparable_moments, moment_in
 from esb.message.values.readings import is_number, read_clock, read_day, read_number, read_truth
 from esb.message.values.typed_values import DeclaredText, SchemaText, decimal_mark_of, undeclared
 from esb.message.values.value_rules import key_of, letters_of
@@ -131,11 +131,9 @@ def _are_equal_readings(left: Any, right: Any, zone: tzinfo) -> bool:
     day = read_day(left)
     other_day = read_day(right)
     if day is not None and other_day is not None:
-        is_equal = (
-            day == other_day
-            if type(day) is type(other_day) is date
-            else moment_in(day, zone) == moment_in(other_day, zone)
-        )
+        if type(day) is not date or type(other_day) is not date:
+            day, other_day = comparable_moments((day, other_day), zone)
+        is_equal = day == other_day
         return is_equal and not any(isinstance(value, str) and _NANOSECONDS.search(value) for value in (left, right))
     if (day or other_day) and readings.resembles_day(letters_of(right if day else left), in_digits=True):
         raise UnclearValue("a value", "a date", 'read it with its format: date(x, "%d/%m/%Y"), or write string(x)')

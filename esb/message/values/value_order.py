@@ -13,7 +13,7 @@ from typing import Any, Final
 from esb.errors import ExpressionError, with_hint
 from esb.message.guesses import is_noting_guesses, note_guess, without_guesses
 from esb.message.values import readings
-from esb.message.values.days import as_day_or_time, moment_in
+from esb.message.values.days import as_day_or_time, comparable_moments
 from esb.message.values.readings import read_clock, read_day, read_number, read_truth
 from esb.message.values.typed_values import DeclaredText, SchemaText, decimal_mark_of, undeclared
 from esb.message.values.value_equality import UnclearValue
@@ -63,7 +63,7 @@ def order_keys(values: Sequence[Any], zone: tzinfo, operator: str) -> Sequence[A
     if (days := _read_all(read_day, values)) is not None:
         if are_texts and is_noting_guesses() and not any(map(as_day_or_time, values)):
             note_guess("strings are compared as dates", 'write date(FIELD, "FORMAT") or string(FIELD)')
-        return [moment_in(day, zone) for day in days] if any(isinstance(day, datetime) for day in days) else days
+        return comparable_moments(days, zone) if any(isinstance(day, datetime) for day in days) else days
     if not are_texts:
         return values
     clocks = _read_all(read_clock, values)

@@ -1,11 +1,13 @@
 """Refuses, or warns of, a list in a parameter that a statement compares with one value.
 
 A list is bound as one string of JSON, which equals no key. `NOT IN (:skus)` would therefore be true for each row.
+So would the right spelling of that condition for an empty list, which is therefore parked.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import pairwise
 from typing import Any, Final
 
 from esb_plugins.adapters.sql.address import Kind, parse_address
@@ -17,7 +19,7 @@ from esb_plugins.adapters.sql.statements import PARAMETER, Dialect
 from esb_plugins.adapters.sql.table_changes import ask_about
 from msgspec import Struct
 
-from esb import note_guess
+from esb import has_vanished, note_guess
 
 _SIGN_CHARACTERS: Final = "<>=!@#:|~-"
 _PHRASES: Final = ("NOT IN", "NOT LIKE", "NOT ILIKE", "IS NOT", "IS DISTINCT", "IS NOT DISTINCT")
@@ -31,6 +33,10 @@ _STRING_FUNCTIONS: Final = ("UPPER", "LOWER", "TRIM", "LTRIM", "RTRIM")
 _NULL_FUNCTIONS: Final = ("COALESCE", "IFNULL", "ISNULL", "NVL", "NULLIF")
 _WRAPPERS: Final = (*_STRING_FUNCTIONS, *_NULL_FUNCTIONS, "CAST", "SELECT", "VALUES", "ARRAY")
 """Words after which a list is still one string. Any other function may take its JSON apart."""
+_UNPACKING: Final = ("JSON_EACH", "JSON_TABLE", "JSON_ARRAY_ELEMENTS", "JSONB_ARRAY_ELEMENTS", "OPENJSON", "UNNEST")
+_NEGATING: Final = ("NOT", "NOT IN", "EXCEPT", "MINUS")
+_UNEQUAL: Final = ("<>", "!=", "NOT LIKE", "NOT ILIKE")
+_AFTER_CONDITION: Final = ("AND", "OR", "THEN", "WHERE", "RETURNING", "UNION", ",")
 _READS_JSON: Final = frozenset(("->", "->>", "#>", "#>>", "JSON", "JSONB"))
 
 
@@ -75,12 +81,37 @@ class ListGuard(Struct, frozen=True):
         )
 
 
+class ExclusionGuard(Struct, frozen=True):
+    """Checks the list of a statement that changes the rows which are not in it. With `is_null_empty` null would match
+    every row too.
+    """
+
+    field: str
+    is_null_empty: bool
+
+    def check(self, row: Mapping[str, Any]) -> None:
+        """Parks the delivery if the list is empty."""
+        value = row[self.field]
+        if value in ("[]", "{}") or (value is None and self.is_null_empty):
+            value = []
+        if isinstance(value, dict | list) and has_vanished(len(value)):
+            note_guess(
+                f"the list in :{self.field} is empty, so the statement would change every row that it compares with it",
+                "check whether the sender has lost its data",
+                is_notice=True,
+            )
+
+
+type Guard = ListGuard | ExclusionGuard
+
+
 async def read_list_guards(
     options: SqlTarget, database: Database, sql: str, names: Sequence[str], types: Sequence[Column]
-) -> list[ListGuard]:
+) -> list[Guard]:
     """Returns a `ListGuard` for each parameter that the statement compares with one value, and that takes no list.
 
-    `names` and `types` describe the parameters. The guards that refuse come first.
+    `names` and `types` describe the parameters. The guards that refuse come first. Each list that selects the rows
+    to spare gets an `ExclusionGuard`.
     """
     kind = parse_address(options.sql).kind
     compared = [item for item in find_comparisons(sql, kind) if not _takes_list(types[item.number])]
@@ -95,7 +126,17 @@ async def read_list_guards(
         field = names[item.number]
         is_refused = item.is_member or (item.is_plain and only_reads(options))
         guards.append(ListGuard(field, _cure(database.dialect, field, item.sign), is_doubt=not is_refused))
-    return sorted(guards, key=lambda guard: guard.is_doubt)
+    guards.sort(key=lambda guard: guard.is_doubt)
+    return [*guards, *([] if only_reads(options) else _exclusion_guards(sql, kind, names))]
+
+
+def _exclusion_guards(sql: str, kind: Kind, names: Sequence[str]) -> Iterator[ExclusionGuard]:
+    excluded = find_exclusions(sql, kind)
+    unpacked = set(_unpacked_parameters(nodes_of(sql, kind)))
+    for number in sorted(excluded):
+        field = names[number]
+        has_own_test = any(name == field and other not in excluded for other, name in enumerate(names))
+        yield ExclusionGuard(field, is_null_empty=number in unpacked and not has_own_test)
 
 
 def _takes_list(parameter: Column) -> bool:
@@ -121,6 +162,52 @@ def find_comparisons(sql: str, kind: Kind) -> list[Comparison]:
     A parameter is left out if it is passed to a function that may take its JSON apart.
     """
     return list(_comparisons(_with_whole_signs(nodes_of(sql, kind))))
+
+
+def find_exclusions(sql: str, kind: Kind) -> set[int]:
+    """Finds the numbers of the parameters whose items a negated condition reads, also through a name of WITH.
+
+    Such conditions are NOT IN, `<> ALL`, NOT EXISTS and EXCEPT.
+    """
+    nodes = _with_whole_signs(nodes_of(sql, kind))
+    negated = list(_negated(nodes, is_negated=False))
+    words = {node.word for node in negated}
+    for name, query in _named_queries(nodes):
+        if name in words:
+            negated += _negated(query, is_negated=True)
+    whole = {item.number for item in _comparisons(nodes) if not item.is_member}
+    return {node.number for node in negated if node.text == PARAMETER} - whole
+
+
+def _negated(nodes: list[Node], *, is_negated: bool) -> Iterator[Node]:
+    """Yields the nodes of all negated conditions."""
+    is_in_negation = is_negated
+    for before, node in pairwise([Node(""), *nodes]):
+        if node.word in _NEGATING or (node.word == "ALL" and before.word in _UNEQUAL):
+            is_in_negation = True
+        elif node.word in _AFTER_CONDITION:
+            is_in_negation = is_negated
+        if is_in_negation:
+            yield node
+        yield from _negated(node.inner, is_negated=is_in_negation)
+
+
+def _named_queries(nodes: list[Node]) -> Iterator[tuple[str, list[Node]]]:
+    """Yields the name and the nodes of each query of WITH."""
+    name = ""
+    for before, node in pairwise(nodes):
+        if before.word in ("WITH", "RECURSIVE", ","):
+            name = node.word
+        elif before.word in ("AS", "MATERIALIZED") and node.inner:
+            yield name, node.inner
+
+
+def _unpacked_parameters(nodes: list[Node]) -> Iterator[int]:
+    """Yields the parameters that a function turns into rows. Null gives no rows, like an empty list."""
+    for before, node in pairwise([Node(""), *nodes]):
+        if before.word.startswith(_UNPACKING):
+            yield from (argument.number for argument in node.inner if argument.text == PARAMETER)
+        yield from _unpacked_parameters(node.inner)
 
 
 def _with_whole_signs(nodes: list[Node]) -> list[Node]:

@@ -28,10 +28,10 @@ from esb_plugins.adapters.sql.table_changes import (
     try_in_savepoint,
 )
 from esb_plugins.adapters.sql.target import Result, TableTarget, counted_rows
-from esb_plugins.adapters.sql.zones import zones_of
+from esb_plugins.adapters.sql.zones import zones_for_writing
 from msgspec.structs import replace
 
-from esb import Context, Delivery, DeliveryError, Receipt, Rejected, Unavailable
+from esb import Context, Delivery, DeliveryError, Receipt, Rejected, Unavailable, has_vanished
 
 KEYS_TABLE: Final = "esb_listed_keys"
 HELD_TABLE: Final = "esb_held_keys"
@@ -155,7 +155,7 @@ class ListWrite:
         self._may_be_cut = False
         self._is_group = False
         """A short group always needs consent: on another node a later list may have overtaken it."""
-        self._zones = zones_of(options, context.time_zone)
+        self._zones = zones_for_writing(options, context)
 
     async def run(self, *, singly: bool) -> Receipt:
         """Locks the table, writes the list, deletes the rows that the list lacks, and commits.
@@ -489,7 +489,7 @@ GROUP BY {names} HAVING SUM(esb_gone) > 0 ORDER BY SUM(esb_gone) * 1e0 / SUM(esb
         That is so if the list is empty, leaves less than half, shrinks the table while it may be cut off, or is a group
         that was taken out of another list.
         """
-        is_short = (self._may_be_cut and left < replaced) or not self._count or 2 * min(left, self._count) < replaced
+        is_short = (self._may_be_cut and left < replaced) or has_vanished(min(left, self._count), replaced)
         return (is_short or self._is_group) and self._delivery.values["list"] != "agreed"
 
     def _require_enough(self, replaced: int, left: int) -> None:

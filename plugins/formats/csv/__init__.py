@@ -25,7 +25,6 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 from copy import copy
 from datetime import tzinfo
 from typing import Any, Final, Literal
-from zoneinfo import ZoneInfo
 
 from esb_plugins.formats.control_totals import check_total, message_for_totals
 from esb_plugins.formats.csv.file_form import describe_form, find_form, find_part_form
@@ -385,7 +384,7 @@ def open_codec(options: Options, context: Context) -> AbstractAsyncContextManage
                 raise OptionError(name, f'there is no column "{column}"', f"columns are {', '.join(options.columns)}")
     count = None if options.count is None else context.expression(options.count)
     sums = {column: context.expression(text) for column, text in options.sum.items()}
-    return nullcontext(CsvCodec(options, count, sums, ZoneInfo(context.time_zone)))
+    return nullcontext(CsvCodec(options, count, sums, context.zone))
 
 
 def _check_characters(options: Options) -> None:

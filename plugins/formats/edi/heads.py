@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from esb_plugins.formats.edi.standards import POSITION, UNCOUNTED, X12, Level, Standard
 
-from esb import EncodeError, element_text, read_moment, spell_number, time_of
+from esb import EncodeError, element_text, note_changed_day, read_moment, spell_number, time_of
 
 Head = dict[str, str]
 
@@ -140,6 +140,7 @@ def _with_local_time(given: Mapping[str, Any], place: str, zone: tzinfo) -> Mapp
             moment = read_moment(moment)
         if not isinstance(moment, datetime):
             return given
+        note_changed_day(moment, zone)
         return {**given, "date": moment if moment.tzinfo is None else moment.astimezone(zone)}
     except ValueError, OverflowError:
         raise EncodeError(f"{place}.date is not a date", place=f"{place}.date") from None

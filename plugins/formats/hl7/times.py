@@ -11,7 +11,7 @@ from zoneinfo import ZoneInfo
 
 from esb_plugins.formats.hl7.trees import MESSAGES, listed
 
-from esb import ExpressionError, MissingField, shown
+from esb import ExpressionError, MissingField, note_changed_day, shown
 
 _OFFSET: Final = r"(Z|[+-](?:[01][0-9]|2[0-3])(?::?[0-5][0-9])?)"
 _HL7_TIME: Final = re.compile(rf"([0-9]{{4}}(?:[0-9]{{2}}){{0,5}})(?:(?<=[0-9]{{14}})\.([0-9]{{1,9}}))?{_OFFSET}?")
@@ -167,5 +167,7 @@ def format_hl7_time(scope: Mapping[str, Any], value: Any, precision: Any = None)
     digits = time.digits[: _DIGITS.get(precision)]
     fraction = time.fraction[:4].rstrip("0") if isinstance(value, date) else time.fraction[:4]
     has_offset = time.offset is not None and len(digits) > _DAY_DIGITS
+    if isinstance(value, datetime) and not has_offset:
+        note_changed_day(value, value.tzinfo)
     offset = f"{time.clock.replace(tzinfo=time.offset):%z}" if has_offset else ""
     return f"{digits}.{fraction}{offset}" if fraction and precision is None else f"{digits}{offset}"

@@ -13,7 +13,7 @@ from esb_plugins.formats.xlsx.cells import Fault, cell_text
 from esb_plugins.formats.xlsx.options import MAX_COLUMNS, MAX_DIGITS, MAX_ROWS
 from xlsxwriter import Workbook
 
-from esb import EncodeError, TimeText, read_moment, spell_number
+from esb import EncodeError, TimeText, note_changed_day, read_moment, spell_number
 
 MAX_TEXT_CHARS: Final = 32_767
 _CREATED: Final = datetime(2000, 1, 1)
@@ -134,6 +134,7 @@ class SheetWriter:
 
     def _days_of(self, moment: datetime) -> float:
         if moment.tzinfo is not None and self._zone is not None and 1 < moment.year < 9999:
+            note_changed_day(moment, self._zone)
             moment = moment.astimezone(self._zone)
         moment = moment.replace(tzinfo=None, microsecond=moment.microsecond // 1000 * 1000)
         if moment < _FIRST_DAY:

@@ -83,6 +83,7 @@ async def test_a_notice_leads_to_its_messages_and_is_acknowledged_within_rights(
 @pytest.mark.slow
 async def test_each_decision_reaches_its_endpoint(bus: PageBus) -> None:
     refusals = {"notice": "there is no notice", "ack": "no such interchange", "source": "position"}
+    refusals["lookup"] = "there is no lookup"
     for kind in DECISIONS.keys() - {"resend"}:
         name = "erp" if kind == "target-folder" else "orders"
         [form] = (await read(bus, f"/ui/problems/{kind}?name={name}&key=id")).forms

@@ -161,7 +161,7 @@ async def test_a_database_that_hangs_delays_no_lookup_of_another_database(folder
     fetch = lookup_refresh.fetch
     released = threading.Event()
 
-    def hang_for_other(folder: Path, query: Any, *more: Any) -> bool:
+    def hang_for_other(folder: Path, query: Any, *more: Any, **keywords: Any) -> bool:
         return released.wait() if query.name == "other" else fetch(folder, query, *more)
 
     monkeypatch.setattr(lookup_refresh, "fetch", hang_for_other)

@@ -16,6 +16,7 @@ from esb.admin.messages.past_configs import running_replanner
 from esb.admin.serializers import decode_decision, format_time
 from esb.config.saved_results import read_row_times
 from esb.dry_run.explain import explain
+from esb.engine.routing.live_lookup import LiveLookup
 from esb.engine.routing.purpose import previewing
 from esb.engine.store.outbox.rows import unpack_values
 from esb.engine.store.retention import delete_bodies
@@ -98,6 +99,25 @@ async def test_a_step_before_a_stop_keeps_its_row_and_a_step_behind_it_gets_the_
         trace = (await stored(shop, uid)).trace
         assert decode_decision(trace)["lookups"] == {"products": [first, time_of_rows(shop)]}
         assert "lookup_rows" not in unpack_values(trace)
+
+
+@pytest.mark.parametrize("before", [[], ['{ split = "body.rows" }']], ids=["message", "row of a split"])
+async def test_a_refresh_in_the_middle_of_a_step_reaches_only_the_next_step(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, before: list[str]
+) -> None:
+    both = store_in("both", f'[{PRICE}, lookup("products", "b", null)]')
+    find = LiveLookup.find
+
+    def find_and_refresh(*arguments: Any, **keywords: Any) -> Any:
+        found = find(*arguments, **keywords)
+        sell(tmp_path, ("a", "Bolt", "2.00"), ("b", "Nut", "3.00"))
+        refresh(shop.bus.config)
+        return found
+
+    monkeypatch.setattr(LiveLookup, "find", find_and_refresh)
+    async with open_shop(tmp_path, *before, both, store_in("after")) as shop:
+        await send(shop)
+        assert [(order["both"], order["after"]) for order in sent(shop)] == [(["1.50", None], "2.00")]
 
 
 async def test_a_row_that_was_missing_stays_missing_and_a_deleted_row_stays(tmp_path: Path) -> None:

@@ -1,9 +1,10 @@
 """A list that a statement compares with one value is refused with a cure. A list as JSON or as an array stays."""
 
 import re
+from contextlib import suppress
 
 import pytest
-from esb_plugins.adapters.sql.list_parameters import find_comparisons
+from esb_plugins.adapters.sql.list_parameters import find_comparisons, find_exclusions
 from esb_plugins.adapters.sql.statements import bind_names
 from support.file_bus import file_bus
 from support.servers.databases import mariadb_server, postgresql_server
@@ -15,6 +16,7 @@ from esb import Incoming, Rejected
 from esb.admin.control_bus import create_control_bus
 from esb.admin.monitoring.incidents import find_problems
 from esb.admin.monitoring.status import read_status
+from esb.message.doubt_names import name_doubt
 from esb.message.guesses import noting_guesses
 
 DATABASES = [pytest.param(name, marks=marks) for name, marks in (OWN_MARKS | ODBC_MARKS).items()]
@@ -48,6 +50,22 @@ def numbers(db, condition="1 = 1"):
     return db.run(f"SELECT n FROM t WHERE {condition} ORDER BY n")
 
 
+async def doubts_of(db, statement, value):
+    """Delivers a value as a lane does, which parks it at the first doubt."""
+    doubts = []
+
+    def park(guess):
+        doubts.append(name_doubt(guess.meaning))
+        raise Rejected(guess.meaning)
+
+    sent = delivery({"x": value})
+    sent.exchange.hold = park
+    async with opened(db, statement=statement) as target:
+        with suppress(Rejected):
+            await target.deliver(sent)
+    return doubts[:1]
+
+
 async def cured(db, statement, body):
     """The statement with the cure that its refusal names."""
     async with opened(db, statement=statement) as target:
@@ -67,6 +85,42 @@ async def test_a_list_in_not_in_deletes_nothing_and_its_cure_deletes_the_others(
     async with opened(db, statement=statement) as target:
         await target.deliver(delivery({"x": keys}))
     assert numbers(db) == left
+
+
+@on_all
+async def test_an_empty_list_in_not_in_is_parked_but_changes_nothing_in_in_or_a_query(db):
+    delete = await cured(db, "DELETE FROM t WHERE sku NOT IN (:x)", {"x": ["A"]})
+    query = await cured(db, "SELECT n FROM t WHERE sku NOT IN (:x)", {"x": ["A"]})
+    update = await cured(db, "UPDATE t SET note = 'seen' WHERE sku IN (:x)", {"x": ["A"]})
+    assert [await doubts_of(db, statement, []) for statement in (delete, query, update)] == [["empty-list"], [], []]
+    assert numbers(db) == ["1", "2", "3"]
+
+
+async def test_null_is_parked_where_it_would_match_every_row(db):
+    statement = "DELETE FROM t WHERE sku NOT IN (SELECT value FROM json_each(:x))"
+    assert await doubts_of(db, statement, None) == await doubts_of(db, statement, "[]") == ["empty-list"]
+    assert await doubts_of(db, f"{statement} AND :x <> ''", None) == []
+    assert await doubts_of(db, "DELETE FROM t WHERE n = 0 AND NOT sku = hex(:x)", None) == []
+    assert numbers(db) == ["1", "2", "3"]
+
+
+@pytest.mark.parametrize(
+    ("text", "excluded"),
+    [
+        ("DELETE FROM t WHERE day = :d AND sku <> ALL(:x) AND kind = ANY(:k)", {1}),
+        ("DELETE FROM t WHERE sku != ALL (CAST(:x AS text[]))", {0}),
+        ("DELETE FROM t WHERE NOT (sku = ANY(:x))", {0}),
+        ("DELETE FROM t WHERE NOT sku = ANY(:x)", {0}),
+        ("UPDATE t SET doc = :d WHERE NOT EXISTS (SELECT 1 FROM unnest(:x) v WHERE v = sku)", {1}),
+        ("DELETE FROM t WHERE sku IN (SELECT sku FROM t EXCEPT SELECT unnest(:x))", {0}),
+        ("WITH kept(v) AS (SELECT unnest(:x)) DELETE FROM t WHERE sku NOT IN (SELECT v FROM kept)", {0}),
+        ("WITH gone AS (SELECT unnest(:x)) DELETE FROM t WHERE sku IN (SELECT * FROM gone)", set()),
+        ("UPDATE t SET doc = :x WHERE note IS NOT NULL AND NOT done", set()),
+        ("INSERT INTO t (doc) SELECT :x WHERE NOT EXISTS (SELECT 1 FROM t WHERE doc = :x)", set()),
+    ],
+)
+def test_a_list_of_rows_to_spare_is_found_in_each_spelling_and_nowhere_else(text, excluded):
+    assert find_exclusions(bind_names(text, "postgresql")[0], "postgresql") == excluded
 
 
 @on_all
