@@ -24,7 +24,7 @@ from esb.engine.delivery.lane_context import DeliveryQueue, LaneContext
 from esb.engine.delivery.server_health import ServerHealth
 from esb.engine.delivery.servers import has_one_server
 from esb.engine.store.outbox import early_retries
-from esb.engine.store.records import StoredDelivery
+from esb.engine.store.records import Settlement, StoredDelivery
 from esb.errors import StoreError, Throttled
 
 log = logging.getLogger("esb.delivery")
@@ -97,8 +97,10 @@ class OutageMonitor:
         self._began_at = 0.0
         """The time of the first of these failures."""
         self.answered_at = 0.0
-        self._recovered_at: float | None = None
-        """The end of an outage whose retries are not released yet."""
+        self._recovered_at = 0.0
+        """The end of the last outage."""
+        self._owes_release = False
+        """Whether retries from before that end may still wait."""
         self._changed = asyncio.Event()
         self._has_one_server = has_one_server(settings.spec)
         self._unavailable_failures = 0
@@ -134,8 +136,9 @@ class OutageMonitor:
             return
         was_down = self._failures >= FAILURES_BEFORE_WARNING and now - self._began_at >= MIN_OUTAGE_S
         if self.is_open or was_down or (is_retry and self._paced_until > now):
-            self._recovered_at = now
+            self._recovered_at = self._clock.now()  # failures of the same call may have been recorded after `now`
             self._paced_until = 0.0
+            self._owes_release = True
             self._changed.set()
         self._unavailable_failures = 0
         self._end_unreachable()
@@ -181,13 +184,19 @@ class OutageMonitor:
             self._release_due.set()
         self._unreachable_failures = 0
 
-    def record_deferral(self) -> None:
-        """Notes that a deferral without an attempt is on disk.
+    def record_saved(self, outcome: Settlement) -> None:
+        """Notes that the new due time of a delivery is on disk.
 
         The release after a recovery may have come before that write, and is then repeated.
         """
-        if not self.is_unreachable:
+        if outcome.cause == "circuit-open" and not self.is_unreachable:
             self._release_due.set()
+        attempt = outcome.attempt
+        if self.is_open or attempt is None or attempt.at > self._recovered_at:
+            return
+        if early_retries.CIRCUIT_OPEN in attempt.params:
+            self._owes_release = True
+            self._changed.set()
 
     def untried_until(self, rows: Sequence[StoredDelivery], ages: Sequence[float], now: float) -> float | None:
         """Decides until when deliveries of an unreachable target wait without an attempt.
@@ -277,10 +286,9 @@ class OutageMonitor:
                 )
                 self._probes += 1
                 self._queue.refresh()
-        elif self._recovered_at is not None:
-            until = self._recovered_at
-            self._recovered_at = None
-            await self._release_retries(until)
+        elif self._owes_release:
+            self._owes_release = False
+            await self._release_retries(self._recovered_at)
         else:
             await self._changed.wait()
 

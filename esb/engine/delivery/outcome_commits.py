@@ -175,8 +175,7 @@ class OutcomeCommits:
         self._release(row)
         if settlement.state == "due":
             self._queue.reschedule()
-        if settlement.cause == "circuit-open":
-            self._outage.record_deferral()
+            self._outage.record_saved(settlement)
         if settled.promoted:
             context.enqueue(settled.promoted)
         if row.is_request:

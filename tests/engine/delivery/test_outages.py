@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
 import pytest
 from support.three_targets import state_of, with_three_targets
+from support.waiting import until
 
 from esb import Delivery
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.status import read_status
 from esb.admin.store_access import writable_access
 from esb.config.loader import load
+from esb.engine.store.records import Settlement, SettlementResult
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 
@@ -176,3 +179,30 @@ async def test_a_retry_after_of_zero_still_waits_for_a_second() -> None:
         await bus.send("r", "{}")
         await bus.advance(10)
         assert len(bus.targets["x"].received) <= 12
+
+
+@pytest.mark.slow
+async def test_a_retry_whose_failure_is_saved_after_the_recovery_is_released_too() -> None:
+    """The store saves a large wave of failures in several commits, and the release may come between them."""
+    async with open_harness(config_text("concurrency = 1")) as bus:
+        erp = bus.targets["erp"]
+        erp.answer(*["down"] * 12)
+        saving = bus.bus.outbound.lanes["erp"].outcomes.commits._context.outcomes
+        save_now = saving.settle
+        delayed = []
+
+        def save_last_failure_later(outcome: Settlement) -> asyncio.Future[SettlementResult]:
+            if len(erp.received) != 12:
+                return save_now(outcome)
+            delayed.append((outcome, asyncio.get_running_loop().create_future()))
+            return delayed[0][1]
+
+        saving.settle = save_last_failure_later
+        for _ in range(13):
+            await bus.send("r", "order")
+        await until(lambda: bus.clock.advance(0.05) or len(erp.taken) == 12)
+        await until(lambda: bus.clock.advance(0.05) or bus.clock.now() > delayed[0][0].attempt.at + 5)
+        outcome, saved = delayed[0]
+        saved.set_result(await save_now(outcome))
+        await bus.advance(5)
+        assert len(erp.taken) == 13
