@@ -19,7 +19,7 @@ from esb.engine.staged.chunk_limit import MAX_CHUNK_PARTS
 from esb.engine.staged.resume import decisions_of, read_body
 from esb.engine.staged.sequential_requests import UNDOES_HEADER
 from esb.engine.store.journeys import DELIVERY_CAUSE, MESSAGE_CAUSE
-from esb.engine.store.outbox.facts import is_request
+from esb.engine.store.outbox.facts import is_file_line, is_request
 from esb.engine.store.outbox.rows import ENDED_IN_PLANNING, read_params
 from esb.engine.store.records import NewBody, NewDelivery
 from esb.engine.store.sqlite import body_table
@@ -305,8 +305,9 @@ def _row_numbers(part: OpenMessage) -> Sequence[int]:
 def _delivery_of(item: Any) -> NewDelivery:
     own = read_params(item.params)
     media = own.media or item.media
+    key = None if is_file_line(item.order_key) else item.order_key
     return NewDelivery(
-        target=item.target, nr=item.nr, order_key=item.order_key, values=own.values, headers=own.headers, media=media
+        target=item.target, nr=item.nr, order_key=key, values=own.values, headers=own.headers, media=media
     )
 
 

@@ -43,7 +43,7 @@ class LaneManager:
         async with self._turns[lane.name]:
             if lane.spec.is_unordered:
                 await self._unblock(lane, partial(end_lines, target=lane.name))
-            elif lane.spec.keeps_order and lane.spec.when_stuck != "block":
+            elif (lane.spec.keeps_order or lane.spec.orders_rows) and lane.spec.when_stuck != "block":
                 await self._unblock(lane, partial(apply_when_stuck, target=lane.name, when_stuck=lane.spec.when_stuck))
             with threads_of(f"target.{lane.name}"):
                 await lane.run()

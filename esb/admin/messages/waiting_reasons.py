@@ -15,7 +15,7 @@ from esb.admin.serializers import format_time, to_text
 from esb.config.specs.targets import TargetSpec
 from esb.config.tools.error_pages import code_title
 from esb.engine.store.journeys import AttemptRow, DeliveryRow, MessageRow
-from esb.engine.store.outbox.facts import Stage, is_slip
+from esb.engine.store.outbox.facts import Stage, has_values, is_file_line, is_slip
 from esb.engine.store.outbox.handed_over import MAX_FRAME_BYTES
 from esb.engine.store.records import QUESTION_WAIT_CODE
 from esb.message.causes import Cause
@@ -197,7 +197,7 @@ def without_values(row: DeliveryRow) -> DeliveryRow:
         row,
         reason=row.reason and (Trouble(cause=row.cause, code=row.code).describe() or NO_RIGHT),
         attempt_rows=tuple(replace(attempt, params={}) for attempt in row.attempt_rows),
-        order_key=row.order_key if is_slip(row.order_key) else row.order_key and HIDDEN,
+        order_key=row.order_key and HIDDEN if has_values(row.order_key) else row.order_key,
     )
 
 
@@ -294,6 +294,8 @@ def _explain_dead_letter(row: DeliveryRow) -> WaitReason:
 
 def _explain_order(row: DeliveryRow, ahead: str, state: str) -> WaitReason:
     line = "on the same routing slip" if is_slip(row.order_key) else f"with the same order key {row.order_key or ''}"
+    if is_file_line(row.order_key):
+        line = "an earlier row of the same file"
     why = f"waiting for {ahead} ({state}), {line.rstrip()}"
     do = f"esb held show {ahead}" if state in ("dead", "parked") else f"esb messages show {ahead}"
     return WaitReason(why, row.accepted_at, None, do, do)

@@ -104,7 +104,7 @@ def read_target(context: ParseContext, name: str, value: Mapping[str, Any]) -> T
     if spec.members and spec.acknowledged_within is not None:
         message = "a group of targets sends nothing itself, and waits for no acknowledgement"
         context.report_invalid((*place, "acknowledged_within"), message, "write it in each of its members")
-    return spec
+    return replace(spec, when_stuck="skip") if spec.orders_rows else spec
 
 
 def _read_question(context: ParseContext, value: Any, place: Place) -> AskFirst | None:

@@ -119,6 +119,15 @@ class TargetSpec(ComponentSpec, frozen=True, kw_only=True):
         return self.order_by is not None or self.overwrites is not None
 
     @property
+    def orders_rows(self) -> bool:
+        """Whether the rows of a split keep their order in each file that it appends to, without an `order_by`."""
+        return self.appends_to_file and self.batch is None and not (self.keeps_order or self.is_unordered)
+
+    @property
+    def appends_to_file(self) -> bool:
+        return self.component.heads is not None and self.component.heads(self.options)
+
+    @property
     def sends_all_ready(self) -> bool:
         """Whether each worker of the lane sends all ready deliveries together, so that `concurrency` counts workers and
         not deliveries.
@@ -196,5 +205,4 @@ class TargetSpec(ComponentSpec, frozen=True, kw_only=True):
     @property
     def joins_lines(self) -> bool:
         """Whether it writes several bodies one after the other, into a file or a batch."""
-        is_appending = self.component.heads is not None and self.component.heads(self.options)
-        return is_appending or (self.batch is not None and self.batch.form == "lines")
+        return self.appends_to_file or (self.batch is not None and self.batch.form == "lines")

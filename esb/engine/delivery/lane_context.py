@@ -74,6 +74,9 @@ class DeliveryQueue(Protocol):
     def take_ready(self, count: int, /) -> list[StoredDelivery]:
         """Takes up to `count` deliveries without waiting."""
 
+    async def take_followers(self, heads: Sequence[StoredDelivery], count: int, /) -> list[StoredDelivery]:
+        """Takes up to `count` deliveries that wait behind these first ones of their order keys, each key in order."""
+
     async def rest_of_batch(self, delivery: StoredDelivery, /) -> tuple[list[StoredDelivery], bool]:
         """Takes the other members of the row's batch. Also returns whether the batch is complete with them."""
 

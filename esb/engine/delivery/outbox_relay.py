@@ -9,7 +9,7 @@ import asyncio
 import logging
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Sequence
-from itertools import groupby
+from itertools import groupby, takewhile
 from operator import attrgetter
 
 from esb.clock import Clock, sleep_or_event, wait_for_event
@@ -85,6 +85,8 @@ class PrefetchWindow:
         self._to_read_again: set[int] = set()
         """Rows whose bodies may have changed in the store; see `put_back`."""
         self._skipped: set[int] = set()
+        self._followers: set[int] = set()
+        """The rows of `take_followers`. They may be sent only together with the first row of their order key."""
         self._removed_while_collecting: set[int] | None = None
         """Rows that were released while `rest_of_batch` read the store; None at other times."""
         self._changed = asyncio.Event()
@@ -126,6 +128,10 @@ class PrefetchWindow:
 
     def requeue(self, delivery: StoredDelivery) -> None:
         """Puts back a row that was not tried. It is the next one again."""
+        if delivery.row in self._followers:
+            self.release(delivery)
+            self.refresh()
+            return
         self._at_broker.discard(delivery.row)
         self._ready.requeue(delivery)
 
@@ -230,6 +236,16 @@ class PrefetchWindow:
         self._total_bytes += size
         return True
 
+    async def take_followers(self, heads: Sequence[StoredDelivery], count: int) -> list[StoredDelivery]:
+        """Takes up to `count` rows that wait in the store behind these first rows of their order keys."""
+        try:
+            rows = await self._store.read(engine_queries.read_behind, heads, count, MAX_BYTES - self._total_bytes)
+        except StoreError:
+            return []  # each becomes due in its turn
+        followers = list(takewhile(self.reserve_follower, rows))
+        self._followers.update(row.row for row in followers)
+        return followers
+
     def contains(self, delivery: StoredDelivery) -> bool:
         """Whether the row is in memory. Its outcome may have arrived while it waited to be sent again."""
         return delivery.row in self._sizes
@@ -278,6 +294,8 @@ class PrefetchWindow:
         sizes = self._sizes
         if self._at_broker:
             self._at_broker.end(numbers)
+        if self._followers:
+            self._followers.difference_update(numbers)
         if self._parts:
             numbers = [row for number in numbers for row in self._parts.pop(number, (number,))]
         for number in numbers:
@@ -352,6 +370,7 @@ class PrefetchWindow:
         self._sizes.clear()
         self._parts.clear()
         self._skipped.clear()
+        self._followers.clear()
         if self._held_back:
             self._held_back.clear()
         self._total_bytes = 0

@@ -17,6 +17,7 @@ from esb.engine.delivery.outage import OutageMonitor
 from esb.engine.routing.log_extras import about_delivery
 from esb.engine.store.records import Settlement, SettlementResult, StoredDelivery
 from esb.errors import StoreError
+from esb.message.delivery_marks import ROWS_KEY
 from esb.plugin.targets import Reply
 
 log = logging.getLogger("esb.delivery")
@@ -145,7 +146,9 @@ class OutcomeCommits:
             self._queue.release_all(rows)
             promoted = [row for settled in write.result() for row in settled.promoted]
             if promoted:
-                context.enqueue(promoted)
+                # A follower that was sent along was due for a moment. The number of a part may be that of a left row.
+                ended = {row.row for row in rows if ROWS_KEY not in row.values}
+                context.enqueue([row for row in promoted if row.row not in ended])
         self.end_write()
 
     def _on_committed(

@@ -16,6 +16,7 @@ from esb.engine.delivery.delivery_builder import DeliveryBuilder, NeedsAttention
 from esb.engine.delivery.grouping import Batch, SingleDeliveries
 from esb.engine.delivery.lane_context import DeliveryQueue
 from esb.engine.delivery.sender import Result, Sender
+from esb.engine.store.outbox.facts import is_file_line
 from esb.engine.store.records import StoredDelivery
 from esb.errors import Unavailable
 from esb.message.delivery_marks import ROWS_KEY
@@ -39,7 +40,8 @@ class PipelinedTarget(Protocol):
         """Sends deliveries, and puts each result into `results` by its key, also when it is cancelled.
 
         The bodies are in memory, and the target cannot have them yet. An error that is raised holds for all deliveries
-        without a result.
+        without a result. A target that appends writes them in their order, and none behind one that it could not
+        write to the same file, unless it has rejected that one.
         """
 
 
@@ -56,6 +58,7 @@ class PipelinedDeliveries(SingleDeliveries):
         concurrency: int,
         appends: bool,
         must_send_singly: Callable[[], bool],
+        may_take_followers: Callable[[], bool],
         needs_wrapper: Callable[[str], bool],
         failed_in_parts: Collection[str],
     ) -> None:
@@ -64,6 +67,8 @@ class PipelinedDeliveries(SingleDeliveries):
         self._builder = builder
         self._must_send_singly = must_send_singly
         """Returns whether deliveries must go one by one now."""
+        self._may_take_followers = may_take_followers
+        """Returns whether the rows that wait in the line of an appended file may join the first one now."""
         self._needs_wrapper = needs_wrapper
         """Returns whether deliveries of a media type need the `SendWrapper`, and so always go one by one."""
         self._failed_in_parts = failed_in_parts
@@ -90,10 +95,26 @@ class PipelinedDeliveries(SingleDeliveries):
             self_timed = self._connection.self_timed
             max_count = self._per_worker if self_timed is None else min(self._per_worker, self_timed.most_deliveries)
             rows += queue.take_ready(max_count - 1)
-            count = len(list(takewhile(self._can_pipeline, rows)))
-            while len(rows) > count:
-                queue.requeue(rows.pop())
+            self._requeue_from_first_single(rows)
+            if len(rows) < max_count and self._may_take_followers():
+                rows += await self._take_followers(rows, max_count - len(rows))
+                self._requeue_from_first_single(rows)
         return Batch(id="", rows=rows)
+
+    def _requeue_from_first_single(self, rows: list[StoredDelivery]) -> None:
+        count = len(list(takewhile(self._can_pipeline, rows)))
+        while len(rows) > count:
+            self.queue.requeue(rows.pop())
+
+    async def _take_followers(self, rows: Sequence[StoredDelivery], count: int) -> Sequence[StoredDelivery]:
+        """Takes the next rows of each appended file, so that they share a write, and need no commit between them."""
+        heads = [row for row in rows if is_file_line(row.order_key)]
+        try:
+            return await self.queue.take_followers(heads, count) if heads else ()
+        except asyncio.CancelledError:
+            for row in reversed(rows):
+                self.queue.requeue(row)
+            raise
 
     async def send(self, batch: Batch, task: asyncio.Task[Any]) -> Sequence[Result]:
         """Sends the deliveries in one call. An error of the call is the result of those that have none yet."""

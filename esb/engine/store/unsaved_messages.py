@@ -98,7 +98,8 @@ def _deliveries(message: NewMessage, numbers: RowNumbers, now: float) -> list[St
     rows = []
     for new in message.deliveries:
         body = new.body or message.body
-        if new.state != "due" or new.due > now or new.order_key is not None or body.size > MAX_INLINE_BYTES:
+        is_ordered = new.order_key is not None or new.file_line is not None
+        if new.state != "due" or new.due > now or is_ordered or body.size > MAX_INLINE_BYTES:
             return []
         row = due_delivery(numbers.next_delivery(), 0, message, new, body, 0, len(message.deliveries) == 1)
         row.is_unsaved = True

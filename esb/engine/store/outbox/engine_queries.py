@@ -14,6 +14,7 @@ import msgspec
 
 from esb.engine.store.encryption.sealing import SealingConnection, open_cell
 from esb.engine.store.outbox.facts import IS_TO_RECIPIENT, Stage
+from esb.engine.store.outbox.ordering import list_followers
 from esb.engine.store.outbox.rows import HAS_RECIPIENTS, read_params
 from esb.engine.store.outbox.transaction import iter_deliveries
 from esb.engine.store.records import MessageStatus, SenderStatus, StoredDelivery
@@ -56,6 +57,16 @@ def read_chosen(db: sqlite3.Connection, numbers: Sequence[int], now: float, size
     """Returns those of these deliveries that are still due, until their bodies have reached `size` bytes."""
     due = {number for (number,) in select_rows(db, "id", _STILL_DUE, (msgspec.json.encode(numbers), now))}
     rows, _ = _read_up_to(db, [number for number in numbers if number in due], sys.maxsize, size)
+    return rows
+
+
+def read_behind(db: sqlite3.Connection, heads: Sequence[StoredDelivery], limit: int, size: int) -> list[StoredDelivery]:
+    """Returns the deliveries that wait behind these heads of lines, each line in its order.
+
+    It reads `limit` rows at most, and stops when their bodies have reached `size` bytes.
+    """
+    numbers = [number for head in heads for number in list_followers(db, head, max(limit // len(heads), 1))]
+    rows, _ = _read_up_to(db, numbers, limit, size)
     return rows
 
 

@@ -6,7 +6,9 @@ Each fact has its Python beside its SQL, so that the two cannot differ. The enco
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from functools import lru_cache
+from hashlib import sha256
 from typing import Final, Literal, NamedTuple, cast
 
 REQUESTS_PER_STEP: Final = 1000
@@ -114,3 +116,20 @@ def uid_of_slip(key: str) -> str:
 
 
 IS_NO_SLIP: Final = f"order_key NOT LIKE '{_SLIP_PREFIX}%'"
+
+_FILE_PREFIX: Final = "appended:"
+
+
+def file_line_key(values: Iterable[str]) -> str:
+    """Returns the order key of the split rows for the appended file whose name has these values."""
+    return _FILE_PREFIX + sha256(ascii(list(values)).encode()).hexdigest()[:16]
+
+
+def is_file_line(key: str | None) -> bool:
+    """Whether an order key only keeps the rows of an appended file in order. It says nothing about their records."""
+    return key is not None and key.startswith(_FILE_PREFIX)
+
+
+def has_values(key: str | None) -> bool:
+    """Whether an order key was made of values of a message, which a reader may not be allowed to see."""
+    return key is not None and not (is_slip(key) or is_file_line(key))

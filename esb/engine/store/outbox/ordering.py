@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Callable, Mapping, Sequence
+from itertools import takewhile
 
 import msgspec
 from msgspec import Struct
@@ -55,6 +56,8 @@ _WAKE_FREE = f"""UPDATE delivery AS head SET due = :due WHERE id IN (SELECT valu
 AND +state = 'due' AND due IS NULL AND id = (SELECT id FROM delivery INDEXED BY delivery_line
 WHERE target = head.target AND order_key = head.order_key AND line IS NOT NULL ORDER BY seq LIMIT 1)
 AND NOT {list_line.IS_BEHIND_OTHERS}"""
+_IN_LINE = f"""SELECT id, state = 'due' AND due IS NULL AND NOT {list_line.IS_BEHIND_OTHERS} FROM delivery head
+WHERE target = :target AND order_key = :key AND line IS NOT NULL ORDER BY seq LIMIT :limit"""
 _PARK_FOLLOWERS = """UPDATE delivery SET state = 'parked', error = ?, cause = '', fingerprint = ?
 WHERE target = ? AND order_key = ?
 AND line IS NOT NULL AND state = 'due' AND due IS NULL"""
@@ -116,6 +119,17 @@ def read_awaited(db: sqlite3.Connection, target: str, key: str) -> int | None:
         return None
     is_behind = head.due is None and not is_slip(key) and list_line.is_behind_others(db, head.row)
     return list_line.first_of_target(db, target) if is_behind else head.row
+
+
+def list_followers(db: sqlite3.Connection, head: StoredDelivery, limit: int) -> list[int]:
+    """Returns the first rows behind the head of a line that only wait for their turn, in their order."""
+    key = head.order_key and index_of(db, head.order_key)
+    values = {"target": head.target, "key": key, "any": list_line.list_key(db), "limit": limit + 1}
+    line = db.execute(_IN_LINE, values).fetchall()
+    if [row for row, _ in line[:1]] != [head.row]:
+        return []
+    followers = (row if is_ready else 0 for row, is_ready in line[1:])
+    return list(takewhile(bool, followers))
 
 
 def has_earlier(db: sqlite3.Connection, delivery: NewDelivery, number: int) -> bool:

@@ -328,7 +328,7 @@ def add_deliveries(
         number = delivery.row or numbers.next_delivery()
         content = delivery.body
         state = delivery.state
-        key = delivery.order_key
+        key = delivery.order_key or delivery.file_line
         if content is None:
             content = shared
             body_id = body
@@ -405,7 +405,7 @@ def due_delivery(
         message.made,
         message.accepted_at,
         new.due,
-        None if is_stop else new.order_key,
+        None if is_stop else new.order_key or new.file_line,
         0,  # attempts
         0,  # crashes
         new.maybe_sent,

@@ -128,6 +128,10 @@ class DeliveryConsumer:
         for row in rows:
             self.release(row)
 
+    async def take_followers(self, heads: Sequence[StoredDelivery], count: int) -> list[StoredDelivery]:
+        """Takes none: the deliveries of an order key become ready one by one."""
+        return []
+
     async def rest_of_batch(self, delivery: StoredDelivery) -> tuple[list[StoredDelivery], bool]:
         """The other deliveries of the same batch, which arrived in the same frame. The id of the batch is derived from
         the deliveries that are here: the outcome of others is known to their origin node only."""

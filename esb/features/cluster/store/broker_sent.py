@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import itertools
 import sqlite3
 from collections.abc import Mapping, Sequence
 from typing import Literal
 
-from esb.engine.store.encryption.sealing import index_of
-from esb.engine.store.outbox.list_line import IS_BEHIND_OTHERS, list_key
+from esb.engine.store.outbox.ordering import list_followers
 from esb.engine.store.outbox.transaction import Transaction, read_deliveries
 from esb.engine.store.records import StoredDelivery
 
@@ -25,8 +23,6 @@ MAX_READ_FORWARDED = 1000
 
 _FORWARD = """UPDATE delivery SET state = 'forwarded', due = NULL, holder = ? WHERE id = ? AND state = 'due'
 AND attempts = ? AND due = ?"""
-_LINE = f"""SELECT id, state = 'due' AND due IS NULL AND NOT {IS_BEHIND_OTHERS} FROM delivery head
-WHERE target = :target AND order_key = :key AND line IS NOT NULL ORDER BY seq LIMIT :limit"""
 _READ_STATE = "SELECT attempts, coalesce(since, 0.0), state, line FROM delivery WHERE id = ?"
 
 
@@ -77,16 +73,7 @@ def _sending_state(found: tuple[int, float, str, int | None] | None, attempts: f
 def read_followers(db: sqlite3.Connection, heads: Sequence[StoredDelivery], limit: int) -> list[list[StoredDelivery]]:
     """For each of these first deliveries, the deliveries of its order key that only wait for their turn, in order,
     `limit` at most."""
-    return [read_deliveries(db, _ready_followers(db, head, limit)) for head in heads]
-
-
-def _ready_followers(db: sqlite3.Connection, head: StoredDelivery, limit: int) -> list[int]:
-    key = head.order_key and index_of(db, head.order_key)
-    line = db.execute(_LINE, {"target": head.target, "key": key, "any": list_key(db), "limit": limit + 1}).fetchall()
-    if [row for row, _ in line[:1]] != [head.row]:
-        return []
-    followers = (row if is_ready else 0 for row, is_ready in line[1:])
-    return list(itertools.takewhile(bool, followers))
+    return [read_deliveries(db, list_followers(db, head, limit)) for head in heads]
 
 
 def add_receipts(transaction: Transaction, bundles: Sequence[tuple[str, bytes]], sent: Sequence[int]) -> list[int]:
