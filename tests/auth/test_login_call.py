@@ -342,7 +342,7 @@ async def test_a_poll_an_enrich_and_a_target_share_a_session_that_nothing_shows(
     async with peer(*script) as server:
         poll = f'{{ poll = "GET {server.url()}", every = "1h", auth = "erp" }}'
         steps = '[{ read = "json" }, { enrich = "erp", with = "{body}", into = "body.found" }, { set = { "body.found" = "1" } }, { write = "json" }]'
-        more = f'[route.polled]\nfrom = {poll}\ndo = {steps}\nto = ["erp"]'
+        more = f'[route.polled]\nfrom = {poll}\ndo = {steps}\nonce_for = "1m"\nto = ["erp"]'
         write_login(tmp_path, f'login = "POST {server.url("/?key=secret:pw")}"\n{BEARER}', server.url(), more)
         async with BusProcess(tmp_path).running() as bus:
             await until(lambda: len(server.seen) == 6, seconds=30)

@@ -24,7 +24,7 @@ from esb.engine.store.outbox.engine_queries import message_state
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Double, with_doubles, write_config
 
-BEGIN = 'esb = 2\n[defaults]\nowner = "tests@example.org"\n'
+BEGIN = 'esb = 2\n[defaults]\nowner = "tests@example.org"\nsafe_to_repeat = true\n'
 FAST = '[retry.patient]\ntransient = { first = "50ms", cap = "100ms", jitter = "0%" }\n'
 
 

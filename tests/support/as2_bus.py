@@ -15,6 +15,7 @@ from support.ports import free_port
 HEAD = """esb = 2
 bus.http = "127.0.0.1:{port}"
 defaults.owner = "a"
+defaults.safe_to_repeat = true
 secrets.as2 = "file:secrets/as2"
 secrets.old = "file:secrets/old"
 retry.quick.transient = {{ first = "0.2s", cap = "0.5s" }}

@@ -57,7 +57,7 @@ class Erp:
             text += f'route.{name} = {{ from = {{ memory = "{name}" }}, to = ["{name}"] }}\n'
         for number in range(sources):
             source = f'{{ poll = "GET {self.url}/s{number}", every = "1h", {login} }}'
-            text += f'route.s{number} = {{ from = {source}, to = ["t{number}"] }}\n'
+            text += f'route.s{number} = {{ from = {source}, once_for = "1m", to = ["t{number}"] }}\n'
         (self.folder / "routes.toml").write_text(text)
         return self.folder / "routes.toml"
 

@@ -16,7 +16,7 @@ from esb.errors import Problem
 AS2 = """
 [template.as2]
 connection = { as2 = "https://${host}/", us = "MILL", them = "${id}", key = "secret:as2", certificate = "${certificate}" }
-target = { connection = "${name}" }
+target = { connection = "${name}", safe_to_repeat = false }
 route = { from = { connection = "${name}" }, to = ["erp"] }
 """
 TEXT = CONFIG.replace('["web"]', '["web", "as2"]').replace("[secrets]", '[secrets]\nas2 = "file:secrets/as2"') + AS2

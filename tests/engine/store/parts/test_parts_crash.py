@@ -133,6 +133,7 @@ owner = "tests@example.org"
 [target.out]
 amqp = "amqp://127.0.0.1:{port}/"
 routing_key = "{queue}"
+safe_to_repeat = true
 [map.sale]
 n = 'int(body.n)'
 [route.sales]

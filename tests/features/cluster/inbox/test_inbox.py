@@ -242,7 +242,7 @@ async def test_mllp_and_tcp_reach_the_home(group: Group) -> None:
     home, other = await group.start_both(
         CONFIG.replace('order_by = "{body.id}"', 'order_by = "{source.peer}"')
         + '[route.lab]\nfrom = { mllp = "127.0.0.1:MLLP_PORT", reply = "200 after delivered" }\nto = ["erp"]\n'
-        + '[route.scale]\nfrom = { tcp = "127.0.0.1:TCP_PORT", frame = "crlf" }\nto = ["erp"]\n'
+        + '[route.scale]\nfrom = { tcp = "127.0.0.1:TCP_PORT", frame = "crlf", may_lose = true }\nto = ["erp"]\n'
     )
     _, writer = await connect_when_open(group.ports["b", "TCP"])
     writer.write(b"".join(b'{"n": %d}\r\n' % n for n in range(300)))

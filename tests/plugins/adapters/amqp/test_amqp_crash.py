@@ -20,6 +20,7 @@ CONFIG = """
 esb = 2
 [defaults]
 owner = "tests@example.org"
+safe_to_repeat = true
 [target.out]
 amqp = "amqp://127.0.0.1:{port}/"
 routing_key = "{queue}.out"
