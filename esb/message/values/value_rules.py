@@ -20,6 +20,8 @@ from esb.message.xml.element_text import TEXT_KEY, element_text, is_attribute
 
 _NUMBER_KEY: Final = re.compile(r"-?(?:(?:0|[1-9][0-9]*)(?:\.[0-9]+)?|\.[0-9]+)(?:[eE][+-]?[0-9]{1,2})?")
 """A number without a leading zero or plus. These belong to a code: `007`, `+4930123`."""
+_COLUMN_NUMBER: Final = re.compile(r"[-+]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][+-]?[0-9]{1,2})?")
+"""Each spelling that a column of numbers takes."""
 _MAY_BE_THOUSANDS: Final = re.compile(r"-?[1-9][0-9]{0,2}\.[0-9]{3}")
 _NANOSECONDS: Final = re.compile(r"[.,][0-9]{7}")
 """Python would drop these digits, and two times would get one key."""
@@ -102,6 +104,14 @@ def key_of(value: Any, decimal_mark: str = "") -> str:
     if isinstance(value, (date, timedelta)):
         return spell_moment(value)
     return _key_of_tree(value, decimal_mark)
+
+
+def column_key(value: Any) -> str:
+    """The key of a value in a column that may be one of numbers: like `key_of`, but "+5" and "05" give "5" too."""
+    key = key_of(value)
+    if key.isdigit():
+        return key.lstrip("0") or "0"
+    return _key_of_number(Decimal(key)) if _COLUMN_NUMBER.fullmatch(key) else key
 
 
 def has_thousands(value: Any) -> bool:

@@ -16,7 +16,7 @@ from esb_plugins.adapters.sql.statement_columns import statement_key, table_of
 from esb_plugins.adapters.sql.statements import tokens_of, words_of
 from msgspec import Struct
 
-from esb import Rejected, key_of
+from esb import Rejected, column_key
 
 ANY_ROWS: Final = "*"
 """The key of all bodies that are not one row. A delivery has one key, and two lists may have a row in common."""
@@ -29,7 +29,8 @@ _decode_any: Final = msgspec.json.Decoder(float_hook=Decimal).decode
 class RowKey(Struct, frozen=True):
     """A callable that extracts from a JSON body the key of the row that the body overwrites.
 
-    A column may ignore capitals and leading zeros, so the key does too. Targets with equal keys change the same rows.
+    A column may ignore capitals, leading zeros and a plus, so the key does too. Targets with equal keys change the same
+    rows.
     """
 
     fields: tuple[str, ...]
@@ -50,7 +51,7 @@ class RowKey(Struct, frozen=True):
             value = row[name] if name in row else next((row[one] for one in row if one.lower() == name.lower()), None)
             if value is None:
                 return ANY_ROWS if isinstance(row.get("rows"), list) else None
-            parts.append((str(value) if type(value) is int else key_of(value).casefold()).lstrip("0"))
+            parts.append((str(value) if type(value) is int else column_key(value).casefold()).lstrip("0"))
         return "/".join(parts)
 
 

@@ -47,6 +47,7 @@ to = ["db"]
 """
 TABLES = """CREATE TABLE prices (sku TEXT PRIMARY KEY, n INTEGER CHECK (n >= 0), stock INTEGER);
 CREATE TABLE tiers (sku TEXT REFERENCES prices (sku), n INTEGER CHECK (n >= 0))"""
+REFUSE_ONE = "CREATE TRIGGER refuse BEFORE INSERT ON counts WHEN new.n = 1 BEGIN SELECT RAISE(ABORT, 'no'); END"
 UPSERT = 'upsert = "sku"'
 SIZE = ('"rows"', '"rows", size = 50')
 EQUAL = (UPSERT, UPSERT + '\nreplace = "all"')
@@ -290,6 +291,19 @@ async def test_the_key_of_a_row_is_compared_with_its_capitals_and_zeros(tmp_path
         await shop.load(f"{key},{wrong}")
         assert await shop.load(f"{other},2")
         assert not await shop.load(f"{key},2")
+
+
+@pytest.mark.parametrize(("old", "new"), [("+5", "5"), ("5", "+05")])
+async def test_a_release_does_not_overwrite_a_newer_value_whose_key_has_another_spelling(tmp_path, old, new):
+    async with open_shop(tmp_path, ('"prices"', '"counts"')) as shop:
+        with closing(sqlite3.connect(tmp_path / "shop.db")) as db:
+            db.executescript(f"CREATE TABLE counts (sku INT PRIMARY KEY, n INTEGER); {REFUSE_ONE}")
+            await shop.load(f"{old},1")
+            await shop.load(f"{new},2")
+            db.executescript("DROP TRIGGER refuse")
+            await release_held(shop.control, {"kind": "dead", "all": True, "actor": "ada"})
+            await shop.harness.settled()
+            assert db.execute("SELECT * FROM counts").fetchall() == [(5, 2)]
 
 
 @pytest.mark.parametrize("tenant", ['?shop={body.shop}"', '"\nheaders = { shop = "{body.shop}", id = "{message.id}" }'])

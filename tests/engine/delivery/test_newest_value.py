@@ -278,3 +278,13 @@ async def test_a_careful_release_keeps_the_dead_letters_that_would_overwrite_a_n
         await bus.advance(1)
         assert (response["released"], response["outdated"], len(response["warnings"])) == (1, [old], 1)
         assert [json.loads(body) for body in bus.targets["x"].bodies] == [NEW, OTHER]
+
+
+@pytest.mark.soak(ci_step=1)
+@pytest.mark.parametrize("order", ["", 'order_by = "{body.id}"'])
+async def test_each_spelling_of_a_number_is_one_key_of_a_table_r14(order: str) -> None:
+    spellings = ["5", "+5", "05", " 5", "5.0", "+05.00", "5.", "5e0", 5]
+    async with open_harness(config(f"{UPSERT}\n{order}")) as bus:
+        bodies = [{"id": spelling, "price": 10 + at} for at, spelling in enumerate(spellings)]
+        arrived = await prices_after_a_retry(bus, *bodies, {"id": "-5", "price": 0})
+    assert arrived == [0, *range(10, 19)]

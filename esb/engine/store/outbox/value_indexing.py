@@ -44,6 +44,7 @@ from esb.engine.store.sqlite import cursor_table
 from esb.engine.store.sqlite.bulk_insert import BulkInsert
 from esb.engine.store.sqlite.selects import select_rows, select_value
 from esb.message.csv.joined_rows import ANY_KEY
+from esb.message.values.value_rules import column_key
 
 PAGE_ROWS: Final = 5000
 PAGE_BYTES: Final = 200_000
@@ -320,7 +321,7 @@ def erase_values(transaction: Transaction, messages: Collection[int], own: Colle
     _delete(transaction, _OF_MESSAGES, [row for row in messages if row in own])
     _blur(transaction, _OF_MESSAGES, messages)
     transaction.db.execute(f"DELETE FROM indexed_delivery WHERE {_OF_MESSAGES}", _listed(messages))
-    for key in {value, f"={value.casefold()}", f"={value.casefold().lstrip('0')}"}:
+    for key in {value, f"={value.casefold()}", f"={column_key(value).casefold().lstrip('0')}"}:
         found = transaction.db.execute(f"SELECT id FROM newest_value WHERE key IN {any_form('?')}", (digest(key),))
         _blur(transaction, f"id IN {_ROWS}", [row for (row,) in found])
 

@@ -32,5 +32,7 @@ def test_a_statement_has_its_key_or_a_warning_or_overwrites_nothing(statement: s
 def test_spellings_that_a_column_may_take_for_one_value_are_one_key() -> None:
     key = RowKey(("shop", "id"))
     assert key(b'{"shop":"a","id":7}') == key(b'{"ID":"007","shop":"A"}') != key(b'{"shop":"a","id":70}')
+    assert key(b'{"shop":"a","id":-7}') == key(b'{"shop":"a","id":"-07"}') != key(b'{"shop":"a","id":"+7"}')
+    assert key(b'{"shop":"a","id":0}') == key(b'{"shop":"a","id":"-0"}') == key(b'{"shop":"a","id":"+0.0"}')
     assert key(b'{"shop":"a"}') is None
     assert key(b'{"rows":[]}') == key(b"[]") == ANY_ROWS
