@@ -35,7 +35,7 @@ class Shop:
 
     async def set_up(self, queue_type):
         text = re.search(r"```toml\n(.*?)```", README.read_text(), re.DOTALL)[1]
-        text = self.guarded.in_place_of("amqps://mq.example.org", text)
+        text = self.guarded.in_place_of("amqps://mq.example.org", text, self.bus.folder)
         text = replace_present(text, "https://erp.example.org", self.api.address)
         text = replace_present(text, 'queue = "orders"', f'queue = "{self.queue}"')
         self.bus.table.write_text(text)

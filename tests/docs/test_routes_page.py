@@ -193,7 +193,7 @@ def routing(folder: Path, text: str, guarded: Guarded, *orders: str) -> Iterator
     """A bus with these orders in its queue, and the API behind its target `erp`."""
     broker = guarded.node
     asyncio.run(publish(broker, "orders", *(aio_pika.Message(order.encode()) for order in orders)))
-    text = guarded.in_place_of("amqps://mq.example.org", text)
+    text = guarded.in_place_of("amqps://mq.example.org", text, folder)
     try:
         with (
             Neighbour().there() as erp,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -23,10 +24,14 @@ class Guarded(Struct, frozen=True):
     port: int
     folder: Path
 
-    def in_place_of(self, address: str, text: str) -> str:
-        """Returns a configuration that reaches this broker by TLS, in place of the one at an `amqps://` address."""
+    def in_place_of(self, address: str, text: str, folder: Path) -> str:
+        """Returns a configuration that reaches this broker by TLS, in place of the one at an `amqps://` address.
+
+        It copies the certificates into the folder of that configuration.
+        """
+        shutil.copytree(self.folder, folder / "tls", dirs_exist_ok=True)
         files = {"ca": "ca.pem", "cert": "client.pem", "key": "client.key"}
-        keys = [f'"amqps://127.0.0.1:{self.port}"', *(f'{key} = "{self.folder / name}"' for key, name in files.items())]
+        keys = [f'"amqps://127.0.0.1:{self.port}"', *(f'{key} = "tls/{name}"' for key, name in files.items())]
         assert f'"{address}"' in text
         text = text.replace(f'"{address}",', ", ".join(keys) + ",").replace(f'"{address}"', "\n".join(keys))
         return text.replace('user = "esb"', 'user = "guest"')
