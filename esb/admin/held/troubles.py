@@ -31,7 +31,7 @@ CAUSE_TITLES: Final[Mapping[Cause, str]] = {
     "order-unknown": "The target may have a newer value than this one",
     "poison": "esb has crashed several times while it handled this message",
     "resembled": "A later file may have corrected this one",
-    "returned": "The broker has sent this message again, and it may have arrived before",
+    "returned": "This message was sent again, and it may have arrived before",
     "seems-corrected": "A later file may have corrected this one",
     "unstored": "The target may have received it, but esb could not store the outcome",
 }

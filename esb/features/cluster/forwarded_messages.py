@@ -46,6 +46,7 @@ class ForwardedMessage(Struct, frozen=True, kw_only=True):
     twins: Sequence[str] = ()
     as_of: float | None = None
     sighting: Sighting | None = None
+    exact_once: str | None = None
 
 
 class AcceptResult(Struct, frozen=True, kw_only=True):
@@ -78,6 +79,7 @@ def to_forwarded(message: Incoming, body: bytes, file: str = "") -> ForwardedMes
         notes=message.notes,
         about=message.about,
         once=message.once,
+        exact_once=message.exact_once,
         claim=message.source_id,
         caller=message.caller,
         media_type=message.media_type,
@@ -106,6 +108,7 @@ def to_incoming(item: ForwardedMessage) -> Incoming:
         notes=item.notes,
         about=item.about,
         once=item.once,
+        exact_once=item.exact_once,
         source_id=item.claim,
         caller=item.caller,
         media_type=item.media_type,

@@ -18,6 +18,8 @@ CONTROL_ID_LENGTH: Final = 20
 """The length of MSH-10 up to version 2.6."""
 _CONDITIONS: Final = ("AL", "NE", "ER", "SU")
 _UNUSUAL_SEGMENT: Final = re.compile(rb"\r(?:[^A-Z]|MSH|[BF][HT]S)")
+_SEND_TIME: Final = re.compile(rb"(?<![^\r\n])((?:MSH|BHS|FHS)(\W)(?:[^\r\n]*?\2){5}+)(?:(?!\2)[^\r\n])*+")
+"""A header up to its field 7, and that field."""
 _LINE_FEED, _FRAME_END = b"\n\x1c"
 """As numbers, which `in` finds several times faster than bytes."""
 _CHARSETS: Final = Charsets()
@@ -93,6 +95,11 @@ class Header:
 def control_id_of(text: str) -> str:
     """A control id that is the same for the same text, such as the id of a delivery."""
     return sha256(text.encode()).hexdigest()[:CONTROL_ID_LENGTH]
+
+
+def without_send_time(message: bytes) -> bytes:
+    """Empties the times that a sender may write anew for each attempt: MSH-7, and those of a batch."""
+    return _SEND_TIME.sub(rb"\1", message, count=1 if message.startswith(b"MSH") else 0)
 
 
 def is_usual_message(body: bytes) -> bool:

@@ -6,12 +6,12 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from decimal import Decimal
 from hashlib import sha256
-from typing import Literal
+from typing import Final, Literal
 
 import msgspec
 from esb_plugins.formats.hl7 import Hl7Codec, Options
 from esb_plugins.formats.hl7.acknowledgements import Hl7Acknowledgement, acknowledge
-from esb_plugins.formats.hl7.headers import Header
+from esb_plugins.formats.hl7.headers import Header, without_send_time
 
 from esb import (
     Accepted,
@@ -27,6 +27,9 @@ from esb import (
     StoreError,
 )
 
+_QUESTIONS: Final = ("Q", "NM", "VXQ")
+"""The beginnings of the types of queries and of network checks. An equal one needs a new response."""
+
 
 class ReceiverOptions(PortOptions, frozen=True, kw_only=True):
     """The options of a source that receives HL7 messages and acknowledges them."""
@@ -34,7 +37,7 @@ class ReceiverOptions(PortOptions, frozen=True, kw_only=True):
     mode: Literal["as asked", "original"] = "as asked"
     """Whether MSH-15 and MSH-16 choose the acknowledgements, or each message gets exactly one."""
     repeats: Literal["recognise", "accept"] = "recognise"
-    """The handling of a message that comes again with the same MSH-10 and the same bytes."""
+    """The handling of a message that comes again with the same MSH-10 and the same content."""
 
 
 class _Failure(msgspec.Struct):
@@ -80,12 +83,14 @@ class Receiver:
             "facility": readable(fields[4].partition(component)[0][:200]),
             "peer": peer,
         }
-        # Control ids restart, and several senders use the same ones: only equal bytes are the same message.
-        once = f"{about['control_id']}:{sha256(self._message).hexdigest()[:32]}"
+        # Control ids restart, and several senders use the same ones: only equal content is the same message.
+        content = self._message if kind.startswith(_QUESTIONS) else without_send_time(self._message)
+        has_id = fields[10] and self._options.repeats == "recognise" and not as_new
         return Incoming(
             body=self._message,
             about=about,
-            once=once if fields[10] and self._options.repeats == "recognise" and not as_new else None,
+            once=_name_content(about["control_id"], content) if has_id else None,
+            exact_once=_name_content(about["control_id"], self._message) if has_id else None,
             media_type=Header.MEDIA_TYPE,
             can_reject=self._accepts_error_acks,
             on_stored=self._on_stored,
@@ -186,6 +191,10 @@ class Receiver:
 
     def _acknowledge(self, code: str, problems: Sequence[Problem] = ()) -> None:
         self._send(acknowledge(self._header, code, self._clock.now(), problems))
+
+
+def _name_content(control_id: str, content: bytes) -> str:
+    return f"{control_id}:{sha256(content).hexdigest()[:32]}"
 
 
 def _as_hl7(reply: bytes) -> bytes:

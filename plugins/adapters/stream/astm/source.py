@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from decimal import Decimal
+from hashlib import sha256
 from itertools import count
 from typing import Any, Final, NamedTuple
 
@@ -45,6 +46,9 @@ _FREE = b"-"
 
 _HEADER: Final = re.compile(rb"\n?[Hh][^\w\s]")
 _TERMINATOR: Final = re.compile(rb"\n?[Ll][^\w ]")
+_SEND_TIME: Final = re.compile(rb"\n?[Hh](\W)(?:[^\r]*?\1){12}+(?P<time>20[0-9]{12})")
+"""A header up to H-14, if that has seconds and is from a clock that was set."""
+_RESULT: Final = re.compile(rb"\r\n?[Rr][^\w\s]")
 _QUERY: Final = re.compile(rb"\r\n?[Qq][^\w\s]")
 
 STORE_S = 12.0
@@ -286,7 +290,13 @@ class AstmSource:
 def _incoming(transfer: Transfer, peer: str) -> Incoming:
     problem = Problem("M780", transfer.fault) if transfer.fault else None
     media_type = AstmCodec.media_type if has_records(transfer.body) else ""
-    return Incoming(body=transfer.body, about={"peer": peer}, media_type=media_type, can_reject=False, problem=problem)
+    body = transfer.body
+    incoming = Incoming(body=body, about={"peer": peer}, media_type=media_type, can_reject=False, problem=problem)
+    header = _SEND_TIME.match(body)
+    if header is None or problem or has_query(body) or not _RESULT.search(body):
+        return incoming
+    content = body[: header.start("time")] + body[header.end("time") :]
+    return replace(incoming, once=sha256(content).hexdigest()[:32], exact_once=sha256(body).hexdigest()[:32])
 
 
 def _as_records(reply: bytes) -> bytes:
