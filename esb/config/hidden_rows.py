@@ -1,11 +1,12 @@
-"""Hides the cases of a routing table that compares a hidden field. Their names and conditions are values of that field,
-which only the table's own page shows.
+"""Hides the cases of a routing table that compares a hidden or protected field. Their names and conditions are values
+of that field, which only the table's own page shows.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.config.model import Config
@@ -14,13 +15,29 @@ from esb.config.specs.routes import RouteSpec
 from esb.message.masking import Mask
 
 
-def find_hidden_comparison(config: Config, route: str) -> str | None:
-    """The first expression of the route's table that reads a hidden field."""
-    cases = config.raw_section("route", route).get("cases")
-    if not isinstance(cases, Mapping):
-        return None
-    mask = Mask(config.hidden_fields)
-    return next((text for text in find_compared(cases).values() if mask.hidden_field_in(text) is not None), None)
+class RoutingTable(Struct, frozen=True, kw_only=True):
+    """The file of a route's cases, and the expressions that are compared with its rows. Both are empty if the cases are
+    written in the route."""
+
+    route: str
+    file: str = ""
+    compared: tuple[str, ...] = ()
+
+    @classmethod
+    def of(cls, config: Config, route: str) -> RoutingTable:
+        cases = config.raw_section("route", route).get("cases")
+        if not isinstance(cases, Mapping):
+            return cls(route=route)
+        return cls(route=route, file=cases["table"], compared=tuple(find_compared(cases).values()))
+
+    def find_hidden(self, mask: Mask) -> str | None:
+        """The first compared expression that reads a field which this mask hides."""
+        return next((text for text in self.compared if mask.hidden_field_in(text, self.route) is not None), None)
+
+
+def field_mask(config: Config) -> Mask:
+    """Returns a mask that tells which fields the configuration hides or protects. It makes no pseudonyms."""
+    return Mask(config.hidden_fields, protected=config.protected_paths)
 
 
 def name_row(index: int) -> str:
@@ -31,7 +48,7 @@ def hide_rows(config: Config, route: RouteSpec) -> RouteSpec:
     """Returns the route for display. If its table compares a hidden field, row numbers replace the names and keys of
     its cases.
     """
-    if (on := find_hidden_comparison(config, route.name)) is None:
+    if (on := RoutingTable.of(config, route.name).find_hidden(field_mask(config))) is None:
         return route
     cases = (
         case if case.when is None else replace(case, name=name_row(at), when=f'({on}) == "{name_row(at)}"', note="")

@@ -91,6 +91,8 @@ class Config(Struct, frozen=True, kw_only=True, dict=True):
     """The targets that this machine cannot run. They have no spec."""
     field_classes: Mapping[str, str] = {}
     """The class that a contract gives each field name."""
+    protected_paths: Mapping[str, frozenset[str]] = {}
+    """The paths that steps protect or decrypt, by the routes whose keys may have their readable values."""
     class_limits: Mapping[str, tuple[ClassRetention, ...]] = {}
     """The limits of `retain_by_class` that hold for each route and `topic:NAME`."""
     file_texts: Mapping[str, str] = {}

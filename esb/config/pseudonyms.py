@@ -17,6 +17,7 @@ from esb.config.locations import bus_data_folder, former_shared_folder
 from esb.config.model import Config
 from esb.config.sections.option_values import leaves
 from esb.message.masking import Mask
+from esb.message.masking.masks import PROTECTED_FIELD
 from esb.redaction import HIDDEN, Secrets, is_login_header
 
 KEY_FILE: Final = "pseudonyms.key"
@@ -63,7 +64,8 @@ def build_mask(config: Config, more_fields: Iterable[str] = (), secrets: Secrets
     bus has a data folder, else `***`."""
     classes = {**dict.fromkeys(more_fields, "secret"), **config.hidden_fields}
     key = load_key(config.data_folder)
-    return Mask(classes, secrets, None if key is None else Pseudonyms(classes, key))
+    alias = None if key is None else Pseudonyms({**classes, PROTECTED_FIELD: "hidden"}, key)
+    return Mask(classes, secrets, alias, config.protected_paths)
 
 
 def with_secret_variables(mask: Mask, config: Config) -> Mask:

@@ -9,7 +9,7 @@ from typing import Any, Final
 from msgspec import Struct, to_builtins
 
 from esb.config.contracts.waivers import Waiver
-from esb.config.hidden_rows import find_hidden_comparison, name_row
+from esb.config.hidden_rows import RoutingTable, name_row
 from esb.config.model import Config
 from esb.dry_run.field_findings import join_paths, leaf_paths
 from esb.engine.routing.compiled_route import CompiledChoice, CompiledRoute, CompiledStep
@@ -131,7 +131,7 @@ class ExplainWriter(PlanListener):
             self.lines.append(ExplainLine("map", "never set", join_paths(unset)))
 
     def on_turn(self, message: Message, text: str, key: str) -> None:
-        shown = f'"{self.value(text, key)}", after the earlier messages with this key'
+        shown = f'"{self.value(text, key, message.route)}", after the earlier messages with this key'
         self.lines.append(ExplainLine("step", "order_by", shown, True))
 
     def on_cases(self, route: CompiledRoute, scope: MessageScope, taken: Sequence[int]) -> None:
@@ -152,8 +152,7 @@ class ExplainWriter(PlanListener):
 
     def _hides_rows(self, route: CompiledRoute) -> bool:
         """Whether the route's routing table compares a hidden field, so that the keys of its rows must not be shown."""
-        compared = find_hidden_comparison(self._config, route.spec.name)
-        return compared is not None and bool(self._mask.hidden_field_in(compared))
+        return RoutingTable.of(self._config, route.spec.name).find_hidden(self._mask) is not None
 
     def _add_matching_rows(self, route: CompiledRoute, scope: MessageScope, taken: Sequence[int]) -> None:
         """Adds the values that a routing table with `when` has compared, and the rows that they meet."""
@@ -216,10 +215,9 @@ class ExplainWriter(PlanListener):
         size = "the original bytes" if delivery.body is None else f"{delivery.body.size} bytes"
         order = "" if delivery.order_key is None else ", in the order of the key that it overwrites"
         if delivery.order_key is not None and spec.overwrites is None:
-            order = f", order key {self.value(spec.order_by, delivery.order_key)}"
-        values = "".join(
-            f", {key} = {self.value(key, value)}" for key, value in planned_values(delivery.values).items()
-        )
+            order = f", order key {self.value(spec.order_by, delivery.order_key, message.route)}"
+        planned = planned_values(delivery.values)
+        values = "".join(f", {key} = {self.value(key, value, message.route)}" for key, value in planned.items())
         target, *members = (self._names.shown("target", name) for name in (delivery.target, *spec.members))
         among = f", to one of {', '.join(members)}" if members else ""
         among = f", in a batch of up to {spec.batch.count}" if spec.batch is not None else among
@@ -229,9 +227,9 @@ class ExplainWriter(PlanListener):
         delay = f", after {Duration(wait)}" if wait > 0 else ""
         self.lines.append(ExplainLine("delivery", target, f"{size}{order}{values}{among}{delay}", True))
 
-    def value(self, written: object, text: str) -> str:
+    def value(self, written: object, text: str, route: str) -> str:
         """Returns a computed text for display. It is masked if its expression, `written`, names a hidden field."""
-        hidden = self._mask.hidden_field_in(str(written))
+        hidden = self._mask.hidden_field_in(str(written), route)
         return self._mask.text(text) if hidden is None else self._mask.alias(hidden, text)
 
     def _format(self, written: str, value: Any) -> str:

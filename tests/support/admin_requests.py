@@ -44,7 +44,7 @@ async def prepare_values(bus: TableBus, token: str) -> dict[str, list[Any]]:
     message = {"who": token, "patient": "ann", "code": "S", "no": 1}
     return {
         "id": [*ids, *dead], "ids": [dead], "kind": ["dead", "quarantine"], "route": routes, "target": ["erp"],
-        "name": ["orders", "cases", "terms"], "scope": ["route"], "table": ["plants.csv", "wards.csv", "terms.csv", "partners.csv"],
+        "name": ["orders", "cases", "terms"], "scope": ["route"], "table": ["insured.csv", "plants.csv", "wards.csv", "terms.csv", "partners.csv"],
         "draft": [(await bus.draft("plants.csv", code="B", plant="Bern"))["id"], text["draft"]], "revision": [1],
         "change": [changes[0]["id"]], "body": [encode(**message)], "given": ["{}"],
         "expect": ["{}"], "place": [str(bus.bus.config.folder / "copy")],

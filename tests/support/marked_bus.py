@@ -103,12 +103,36 @@ to = ["takes"]
 from = { memory = "python" }
 do = [{ read = "json" }, { python = "rules:fail" }]
 to = ["busy"]
+[target.clinic]
+file = "clinic"
+name = "{body.insured}.json"
+order_by = "{body.insured}"
+do = [{ write = "json" }]
+[route.insured]
+from = { memory = "insured" }
+keys = { member = "{body.insured}" }
+once = "{body.insured}/{body.n}"
+duplicate = "park"
+order_by = "{body.insured}"
+do = [{ read = "json" }]
+cases = { table = "insured.csv", on = "body.insured" }
+to = [{ target = "lab", do = [{ map = "member" }, { hash = ["body.number"] }, { write = "json" }] }]
+[map.member]
+number = "body.insured"
+[target.lab]
+memory = "lab"
+[secrets]
+field-key = "file:field-key"
 [route.rows]
 from = { sql = "sqlite:shop.db", table = "people", growing = "serial", key = "serial", every = "10s" }
 do = [{ read = "json" }, { use = "on" }]
 to = ["takes"]
 """
+PROTECTED = "Thornbury"
+"""A value that a step hashes under another name, and the key of a routing table. Only bodies and that table show it."""
 FILES = {
+    "field-key": "a-key-that-only-this-test-ever-uses-0123",
+    "lookups/insured.csv": f"key,to\n{PROTECTED},clinic\n",
     "contracts/visit@1.toml": '[field]\npatient = { length = "..5", severity = "warn" }\n',
     "layout.toml": '[[field]]\nname = "patient"\nwidth = 40\n',
     "code/rules.py": "def fail(message):\n    return int(message.body['patient'])\n",
@@ -165,6 +189,10 @@ def _name_patient(delivery: Delivery) -> None:
     raise error(f"AR: {quoted(f'no bed for {PAYLOAD}')}", evidence=f"MSA|AR|1|no bed for {PAYLOAD}".encode())
 
 
+def _name_file(delivery: Delivery) -> None:
+    raise Unavailable(f"cannot write {' '.join(delivery.values.values())}")
+
+
 def _fail(delivery: Delivery) -> None:
     raise ValueError(_repeat(delivery))
 
@@ -203,6 +231,8 @@ async def _plant(bus: Harness, port: int) -> None:
     await bus.send("unread", gzip.compress(json.dumps({"patient": marked("gzip")}).encode()))
     rows = [["patient", "serial"], [marked("cell"), 7], [marked("cell"), marked("fault")]]
     await bus.send("sheet", workbook(rows))
+    for n in (1, 2, 1):
+        await bus.send("insured", json.dumps({"insured": PROTECTED, "n": n}))
     await bus.send("admissions", PAYLOAD)
     await bus.send("admissions", f"{PAYLOAD} again")
     mail = {"subject": f"About {marked('python')}", "left_out": [f"{marked('python')}.pdf: it does not match"]}
@@ -224,6 +254,7 @@ async def marked_bus(
         bus.targets["refuses"].answer(*[_refuse] * 100)
         bus.targets["busy"].answer(*[_wait] * 100)
         bus.targets["ward"].answer(*[_name_patient] * 100)
+        bus.targets["clinic"].answer(*[_name_file] * 100)
         bus.targets["faulty"].answer(*[_fail] * 100)
         bus.targets["takes"].answer(*[lambda delivery: Reply(body=_repeat(delivery).encode())] * 100)
         await _plant(bus, port)

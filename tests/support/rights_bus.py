@@ -5,19 +5,24 @@ from __future__ import annotations
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from functools import partial
 from pathlib import Path
 
 from support.table_bus import TableBus, open_table_bus
 from support.users import limited_user, user_section
 
-from esb import Rejected
+from esb import Delivery, Rejected, Unavailable
+from esb.testing.harness import Harness
 
 PAYLOAD, SIDE, CLEAR, MISSING = "Qzpayload7", "Qzside7", "Qzclear7", "Qzmissing7"
 """In a message of the route `orders`, in one of `side`, behind a token, and the key of a row that a message lacks."""
 ROW, RULE, CASE, SECRET = "Qzrow7", "Qzrule7", "Qzcase7", "Qzsecret7"
 """In a lookup, a decision table and a routing table that only their editors may read; and the value of a secret."""
+PROTECTED = "Qzprotected7"
+"""In a field that a step tokenizes. It is also in each kind of key, in a URL, a file name and a routing table."""
 ALL_RIGHTS = '"replay", "edit", "pause", "apply", "approve"'
-PAYLOADS, TABLES = {PAYLOAD, SIDE, CLEAR, MISSING}, {ROW, RULE, CASE}
+PAYLOADS = {PAYLOAD, SIDE, CLEAR, MISSING, PROTECTED}
+TABLES = {ROW, RULE, CASE, PROTECTED}
 USERS = {
     "nils": (user_section("nils", "editor"), set()),
     "abe": (user_section("abe", "editor"), TABLES),
@@ -70,6 +75,26 @@ do = [{ write = "json" }]
 [target.shop]
 http = "POST http://127.0.0.1:1/{body.plant}?key={secret:hmac_shop}"
 do = [{ write = "json" }]
+[target.lab]
+memory = "lab"
+do = [{ tokenize = ["body.insured.no"] }, { write = "json" }]
+[target.clinic]
+http = "POST http://127.0.0.1:1/{body.insured.no}"
+order_by = "{body.insured.no}"
+do = [{ write = "json" }]
+[target.archive]
+file = "archive"
+name = "{body.insured.no}-{message.id}.json"
+retry = "once"
+do = [{ write = "json" }]
+[route.visits]
+from = { memory = "visits" }
+keys = { insured = "{body.insured.no}", visit = "{body.no}" }
+once = "{body.insured.no}/{body.no}"
+duplicate = "park"
+order_by = "{body.insured.no}"
+do = [{ read = "json" }]
+cases = { table = "insured.csv", on = "body.insured.no", editors = ["edda", "emil", "abe"] }
 [route.orders]
 from = { memory = "orders" }
 keys = { order = "{body.no}" }
@@ -112,8 +137,22 @@ FILES = {
     "lookups/plants.csv": b"code,plant\nB,Bonn\nS,{secret:hmac_shop}\n",
     "lookups/wards.csv": f"patient,ward\nann,{ROW}\n".encode(),
     "lookups/terms.csv": f"patient,note\nann,{RULE}\n".encode(),
+    "lookups/insured.csv": f"key,to\n{PROTECTED},lab clinic archive\n".encode(),
     "lookups/partners.csv": f"key,to\n{CASE},bank\nann,bank\n".encode(),
 }
+
+
+def _name_address(error: type[Exception], delivery: Delivery) -> None:
+    raise error(f"cannot reach {' '.join(delivery.values.values())}")
+
+
+async def _send_visits(harness: Harness) -> None:
+    """Sends a visit, one that waits for it, and a repeat."""
+    harness.targets["clinic"].answer(*[partial(_name_address, Unavailable)] * 100)
+    harness.targets["archive"].answer(partial(_name_address, Rejected))
+    for no in ("V-1", "V-2", "V-2"):
+        await harness.send("visits", json.dumps({"insured": {"no": PROTECTED}, "no": no}))
+        await harness.settled()
 
 
 @asynccontextmanager
@@ -129,5 +168,6 @@ async def rights_bus(folder: Path) -> AsyncIterator[tuple[TableBus, str]]:
         await harness.send("cases", json.dumps({"patient": CASE}))
         await harness.send("cases", json.dumps({"patient": "ann"}))
         await harness.send("side", json.dumps({"note": SIDE}))
+        await _send_visits(harness)
         await harness.settled()
         yield bus, json.loads(harness.targets["bank"].bodies[0])["who"]

@@ -288,7 +288,7 @@ class DeadLetterDetails(Struct, frozen=True):
         rules = [rule_name(error["message"], error.get("place", "")) for error in record.errors]
         return {
             "kind": letter.kind,
-            "step": record.step or ("deliver" if letter.kind == "delivery" else ""),
+            "step": redactor.redact_step(letter.route, record.step) or ("deliver" if letter.kind == "delivery" else ""),
             "class": error_class_of(record),
             "code": record.code,
             "place": self.config.names.shown_part(record.place) if record.attempts else record.place,
@@ -300,7 +300,7 @@ class DeadLetterDetails(Struct, frozen=True):
             "headers": redactor.redact_fields(journey.headers),
             "source": redactor.redact_source(journey.source),
             "keys": redactor.redact_keys(letter.route, journey.message.keys),
-            "decision": redactor.redact_decisions(decode_decision(journey.trace)),
+            "decision": redactor.redact_trace(letter.route, decode_decision(journey.trace)),
             "values": redactor.with_placeholders(values).redact_fields(values),
             "history": [attempt_json(item, redactor) for item in record.attempts or record.call_attempts],
             "failed_calls": list(record.failed_calls),

@@ -1,7 +1,7 @@
 """Says what is wrong with a message without any of its values, for users who may not see payloads. Pure functions.
 
 A trouble is made of stored facts: the cause, the error code, the field, the rule, and the reason that the configuration
-gives. It has no part of the text of an error.
+gives. It has no part of the text of an error, and names no case.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from msgspec import Struct
 from esb.config.contracts.waivers import RULE_PREFIX
 from esb.config.sections.waivers import GUESS_WARNING
 from esb.config.tools.error_pages import code_title
-from esb.engine.routing.plan_context import decisions_to_show
+from esb.engine.routing.plan_context import CASE_STEP, decisions_to_show
 from esb.errors import capitalize
 from esb.message.causes import Cause
 from esb.message.doubt_names import name_doubt
@@ -63,21 +63,21 @@ class Trouble(Struct, frozen=True, kw_only=True):
     field: str = ""
     rule: str = ""
     step: str = ""
-    cases: tuple[str, ...] = ()
+    has_case: bool = False
     own_reason: str = ""
 
     @classmethod
     def of_message(cls, cause: Cause, trace: bytes) -> Trouble:
         """Picks the facts from the stored decision log of a message."""
         decisions = decisions_to_show(trace)
+        step = "cases" if decisions.step.startswith(CASE_STEP) else decisions.step
         if decisions.errors:
             error = decisions.errors[0]
             rule = name_rule(error.code, error.message)
-            return cls(cause=cause, code=error.code, field=error.place, rule=rule, step=decisions.step)
+            return cls(cause=cause, code=error.code, field=error.place, rule=rule, step=step)
         missing = "" if decisions.cases else next(iter(decisions.missing.values()), "")
-        return cls(
-            cause=cause, field=missing, step=decisions.step, cases=decisions.cases, own_reason=decisions.own_reason
-        )
+        has_case = bool(decisions.cases)
+        return cls(cause=cause, field=missing, step=step, has_case=has_case, own_reason=decisions.own_reason)
 
     def describe(self) -> str:
         """The trouble as a sentence, such as "Field body.qty: division by zero (M257)"; "" without any fact."""
@@ -94,8 +94,8 @@ class Trouble(Struct, frozen=True, kw_only=True):
             return one_line(self.own_reason, MAX_NAME_CHARS)
         if field:
             return f"Field {field} has no value, so the route cannot choose a target"
-        if self.cases and self.step in ("", "cases"):
-            return f"The route has chosen the case {', '.join(self.cases)}"
+        if self.has_case and self.step in ("", "cases"):
+            return "A case of the route has ended it"
         return self.step and f"It has ended in the step {self.step}"
 
 

@@ -8,7 +8,7 @@ import sqlite3
 import tempfile
 import weakref
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -16,14 +16,16 @@ import msgspec
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from esb.admin.access.redactor import Redactor, WithholdingRedactor
 from esb.admin.changes.applying import load_config
 from esb.admin.request_parsing import NotFound, NotStored
 from esb.admin.store_access import StoreAccess
 from esb.clock import SystemClock
-from esb.config.hidden_rows import find_hidden_comparison, name_row
+from esb.config.hidden_rows import RoutingTable, field_mask, name_row
 from esb.config.loader import load
 from esb.config.model import Config
 from esb.config.sections.expressions import build_environment
+from esb.config.specs.routes import RouteSpec
 from esb.config.with_plugins import load_config_plugins, load_definition
 from esb.dry_run.replan import Replanner, open_watched_replanner
 from esb.engine.bus import Bus
@@ -51,7 +53,20 @@ KEEP_LOADED_S = 300.0
 """Seconds for which a loaded configuration or a case list is cached. An operator views several of its messages, and
 loading 500 routes takes half a second."""
 
-RouterCache = SizedCache[tuple[str, str], tuple[Router | None, bool]]
+_WITHHELD_LEAF = LeafResult("its condition", True)
+
+
+class PastCases(Struct, frozen=True, kw_only=True):
+    """The cases of a route in a stored configuration. `router` is None if they are not available."""
+
+    table: RoutingTable
+    router: Router | None = None
+    had_hidden_rows: bool = False
+    any_case: str = ""
+    """The name of the true case for a user without the right to see payloads."""
+
+
+RouterCache = SizedCache[tuple[str, str], PastCases]
 
 
 class ConfigUnavailable(EsbError):
@@ -185,9 +200,9 @@ class PastConfigs(Struct, frozen=True):
         except ConfigError as error:
             raise ConfigUnavailable(f"configuration {config.hash[:12]} cannot be loaded any more: {error}") from error
 
-    async def recall_cases(self, journey: Journey) -> Sequence[CaseDecision]:
-        """The evaluated cases of a message with the results of their conditions, from the stored decisions. Empty when
-        the configuration of that time is not available."""
+    async def recall_cases(self, journey: Journey, redactor: Redactor) -> Sequence[CaseDecision]:
+        """The evaluated cases of a message with the results of their conditions, from the stored decisions, as the
+        reader of `redactor` may see them. Empty when the configuration of that time is not available."""
         try:
             decisions = decode_decisions(journey.trace)
         except DECODE_ERRORS:
@@ -195,36 +210,48 @@ class PastConfigs(Struct, frozen=True):
         if not (decisions.cases or decisions.missing or decisions.step == "cases"):
             return ()
         key = unpack_values(journey.trace).get(DECIDED_BY_KEY, journey.config_hash), journey.message.route
-        router, has_hidden_rows = await self._find_router(key)
-        if router is None:
-            return []
-        cases = router.restore(decisions.cases, decisions.missing, decisions.leaves)
-        if has_hidden_rows:
-            return [_hide_row(router.indexes[case.case], case) for case in cases]
-        mask = Mask(self.config.hidden_fields)
+        past = await self._find_cases(key)
+        if past.router is None:
+            return ()
+        if isinstance(redactor, WithholdingRedactor):  # a name, a position or a false case would tell a value
+            return [CaseDecision(past.any_case, true=True, leaves=(_WITHHELD_LEAF,))] if decisions.cases else ()
+        cases = past.router.restore(decisions.cases, decisions.missing, decisions.leaves)
+        if redactor.unmasked:
+            return cases
+        mask = field_mask(self.config)
+        if past.had_hidden_rows or past.table.find_hidden(mask) is not None:
+            return [_hide_row(past.router.indexes[case.case], case) for case in cases]
         return [_hide_constants(case, mask) for case in cases]
 
-    async def _find_router(self, key: tuple[str, str]) -> tuple[Router | None, bool]:
+    async def _find_cases(self, key: tuple[str, str]) -> PastCases:
         found = self.routers.get(key)
         if found is None:
-            found = await self._build_router(*key)
+            found = await self._compile_cases(*key)
             await asyncio.to_thread(self.routers.put, key, found)  # measuring a large table takes a second
             asyncio.get_running_loop().call_later(KEEP_LOADED_S, self.routers.discard, key)
         return found
 
-    async def _build_router(self, name: str, route: str) -> tuple[Router | None, bool]:
-        """Compiles the cases of a route in a stored configuration. Also returns whether the keys of its routing table
-        are hidden values.
-        """
-        try:
+    async def _compile_cases(self, name: str, route: str) -> PastCases:
+        """Compiles the cases of a route in a stored configuration."""
+        with suppress(ConfigUnavailable):
             async with self.open_config(name) as config:
-                spec = config.routes.get(route)
-                if spec is None:
-                    return None, False
-                router = await asyncio.to_thread(build_router, spec, build_environment(config, self.registry))
-                return router, find_hidden_comparison(config, route) is not None
-        except ConfigUnavailable:
-            return None, False
+                if (spec := config.routes.get(route)) is not None:
+                    table = RoutingTable.of(config, route)
+                    return PastCases(
+                        table=table,
+                        router=await asyncio.to_thread(build_router, spec, build_environment(config, self.registry)),
+                        had_hidden_rows=table.find_hidden(field_mask(config)) is not None,
+                        any_case=_name_any_case(spec, table),
+                    )
+        return PastCases(table=RoutingTable(route=route))
+
+
+def _name_any_case(route: RouteSpec, table: RoutingTable) -> str:
+    """Returns words that fit every case of a route."""
+    if not table.file:
+        return "one of the route's cases"
+    has_otherwise = any(case.when is None for case in route.cases)
+    return f"a row of {table.file}{', or otherwise' if has_otherwise else ''}"
 
 
 def _hide_constants(case: CaseDecision, mask: Mask) -> CaseDecision:

@@ -337,7 +337,8 @@ async def _describe(
     for uid, key in search.once_keys.items():
         is_named_otherwise = search.is_by_name and key in row.keys.values()
         if (uid == row.uid or uid in row.reason) and not is_named_otherwise:
-            text = f"{key}: {hit['reason']}" if hit["reason"] else key
+            shown = redactor.redact_once_key(row.route, row.made, key)
+            text = f"{shown}: {hit['reason']}" if hit["reason"] else shown
             return {**hit, "exact": True, "match": {"in": _ONCE_KEY, "text": text}}
     if not search.text:
         return hit

@@ -187,12 +187,11 @@ async def read_graph(control: ControlBus, request: NoParameters) -> GraphJson:
 def _describe_graph(config: Config, bus: Bus | None) -> GraphJson:
     services = BusServices(config, load_plugins(), SystemClock()) if bus is None else bus.services
     system_map = build_systems(config, services.context)
-    config = replace(config, routes={name: hide_rows(config, route) for name, route in config.routes.items()})
     graph = build_graph(config)
     endings: list[Ending] = [
         {"route": route.name, "case": case.name, "outcome": case.outcome.kind}
         for route in config.routes.values()
-        for case in route.cases
+        for case in hide_rows(config, route).cases
         if case.outcome is not None
     ]
     systems = [replace(item, name=mask(item.name), about=mask(item.about)) for item in graph.systems]

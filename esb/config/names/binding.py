@@ -55,6 +55,7 @@ class _Binder:
             routes_without_body=frozenset(map(self._route, config.routes_without_body)),
             stopped_routes=self._bind_keys("route", config.stopped_routes),
             absent_targets=self._bind_keys("target", config.absent_targets),
+            protected_paths=self._bind_keys("route", config.protected_paths),
             class_limits=self._bind_keys("route", config.class_limits),
             source_numbers=self._bind_keys("route", config.source_numbers),
             named_columns={self._names.stored_place(place): found for place, found in config.named_columns.items()},

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec import Struct
 
+from esb.config.hidden_rows import hide_rows
 from esb.config.model import Config
 from esb.config.sections.topics import publications
 from esb.config.specs.components import ComponentSpec, SourceSpec, StepSpec
@@ -97,7 +98,7 @@ def _route_links(route: RouteSpec, config: Config, topics: Sequence[str]) -> Rou
 
 def _label_receivers(route: RouteSpec, steps: Sequence[StepSpec], config: Config) -> Iterator[tuple[str, str]]:
     """Receivers, each with the case, the target's outcome or the step that leads there."""
-    for case in route.cases:
+    for case in hide_rows(config, route).cases:
         yield from ((to.name, case.name) for to in case.to)
     for way in ways_of(route, config.targets):
         if way.to.response is not None:

@@ -62,7 +62,7 @@ def with_deliveries(mask: Mask, rows: Sequence[StoredDelivery]) -> Mask:
     mask = mask.with_values_of(*(part for row in rows for part in (row.content, row.headers)))
     for row in rows:
         if row.values:
-            mask = mask.with_placeholders(planned_values(row.values))
+            mask = mask.with_placeholders(planned_values(row.values), row.route)
     return mask
 
 

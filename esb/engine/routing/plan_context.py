@@ -24,6 +24,9 @@ from esb.message.xml.xml_losses import Losses
 from esb.plugin.remote_steps import Answer
 from esb.plugin.sources import Version
 
+CASE_STEP = "case "
+"""Followed by the name of a case, it is the `step` of a message for which the condition of that case has failed."""
+
 
 class DecisionLog(Struct, omit_defaults=True):
     """The decisions of planning, as they are stored with a message."""

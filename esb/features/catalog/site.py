@@ -15,6 +15,7 @@ from msgspec import Struct
 from esb.config.contracts.contract import Contract
 from esb.config.contracts.export import export_contract
 from esb.config.contracts.versions import VersionedContract
+from esb.config.hidden_rows import hide_rows
 from esb.config.model import Config
 from esb.config.route_graph import RouteGraph
 from esb.config.specs.routes import RouteSpec
@@ -197,7 +198,7 @@ class Catalog:
 
     def _render_route(self, links: RouteLinks) -> bytes:
         config = self.config
-        route = self.config.routes[links.name]
+        route = hide_rows(config, config.routes[links.name])
         specs = [config.targets[name] for name in links.to if name in config.targets]
         return self._render(
             "route",

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, TypedDict
 
 import click
 
+from esb.admin.api.payload_fields import NO_RIGHT
 from esb.cli.client import call_api
 from esb.cli.local_time import with_local_times
 from esb.cli.options import config_option, json_option
@@ -249,9 +250,8 @@ def _format_bound(delays: Mapping[str, int], share: float) -> str:
 
 def _list_unused_cases(response: Report) -> list[list[Any]]:
     routes = {item["name"]: item for item in response["routes"]}
-    return [
-        [item["route"], item["case"], _basis(routes[item["route"]])] for item in response["cases"] if not item["hits"]
-    ]
+    unused = [item for item in response["cases"] if not item["hits"] or item["case"] == NO_RIGHT]
+    return [[item["route"], item["case"], _basis(routes[item["route"]])] for item in unused]
 
 
 def _basis(route: RouteReport) -> str:

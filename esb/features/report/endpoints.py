@@ -3,11 +3,12 @@
 from collections import Counter
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Final, TypedDict
+from typing import Annotated, Final, TypedDict
 
 from esb.admin.access.path_keys import hide_unknown_keys, read_known_names
 from esb.admin.api.merge_rules import Earliest, Identity, Latest
 from esb.admin.api.name_fields import PartAndMore, PartName, RouteAndMore, RouteName, TargetName
+from esb.admin.api.payload_fields import NO_RIGHT, Entry, PayloadMark
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import Endpoint
 from esb.admin.request_parsing import BadRequest, parse_past_time
@@ -83,6 +84,14 @@ class CaseHits(TypedDict):
     hits: int
 
 
+def _sum_by_route(cases: list[CaseHits], _: Entry) -> list[CaseHits]:
+    """Joins the cases of each route, because two reports would tell the case of a message that came between them."""
+    hits = Counter[str]()
+    for item in cases:
+        hits[item["route"]] += item["hits"]
+    return [{"name": route, "route": route, "case": NO_RIGHT, "hits": count} for route, count in hits.items()]
+
+
 class PreviousPeriod(TypedDict):
     """The counts of the period before the report's own."""
 
@@ -129,7 +138,7 @@ class Report(TypedDict):
     routes: list[RouteReport]
     targets: list[TargetReport]
     causes: list[CauseJson]
-    cases: list[CaseHits]
+    cases: Annotated[list[CaseHits], PayloadMark(_sum_by_route)]
     previous: PreviousPeriod
     incidents: list[ReportedIncident]
     """The incidents that were open at some time of either period."""

@@ -20,7 +20,7 @@ from esb.features.tables.history import MAX_CHANGES
 from esb.features.tables.older_versions import read_contents
 from esb.features.tables.replaced_rows import replaced_rows_since
 from esb.features.tables.requests import AfterChangeRequest, ProcessAfterChangeRequest
-from esb.features.tables.rights import open_table
+from esb.features.tables.rights import may_name_messages, open_table
 from esb.features.tables.table import Table
 from esb.features.tables.trial import open_version
 from esb.features.tables.views import read_history
@@ -56,7 +56,8 @@ async def preview_after_change(control: ControlBus, request: AfterChangeRequest)
     table = await open_table(control, request, request["table"])
     since = await _find_start(control, table, request)
     async with _open_change(control, table, request["change"], since) as change:
-        return await find_differences(control, request, change)
+        preview = await find_differences(control, request, change)
+    return preview if may_name_messages(request, table) else {**preview, "findings": [], "examples": []}
 
 
 async def process_after_change(control: ControlBus, request: ProcessAfterChangeRequest) -> ReplayStarted:

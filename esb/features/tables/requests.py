@@ -57,7 +57,11 @@ class EditRequest(TableRequest, total=False):
     edits: list[dict[str, object]]
 
 
-class ReviewRequest(ActingUser, Withholding, Limited, total=False):
+class NamingCaller(ActingUser, Withholding):
+    """The caller of a request whose response names the messages that a change concerns."""
+
+
+class ReviewRequest(NamingCaller, Limited, total=False):
     """A request to review a draft. `last` is the number of recent messages to test."""
 
     draft: Required[str]
@@ -111,6 +115,10 @@ class ChangeRequest(TableRequest):
     """A request that names one change in the history of a table."""
 
     change: str
+
+
+class AffectedRequest(ChangeRequest, NamingCaller):
+    """A request for the waiting deliveries and the held items that a change alters."""
 
 
 class UndoRequest(ChangeRequest, total=False):

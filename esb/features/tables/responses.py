@@ -3,6 +3,7 @@
 from typing import Annotated, Literal, NotRequired, TypedDict
 
 from esb.admin.api.merge_rules import Identity
+from esb.admin.api.payload_fields import Entry, PayloadMark
 from esb.admin.changes.impact_view import ImpactJson
 from esb.admin.held.outcome_counts import Counts
 from esb.admin.serializers import TargetWaiting, WithLater, WithSeen
@@ -141,6 +142,12 @@ class RowJson(TypedDict):
     last: str | None
 
 
+def _withhold_uses(rows: list[Entry], response: Entry) -> list[Entry]:
+    """The count and the time of a row's use tell which message had its key. Those who keep the table need them."""
+    is_in_charge = response["table"]["may_edit"] or response["table"]["may_approve"]
+    return rows if is_in_charge else [{**row, "used": None, "last": None} for row in rows]
+
+
 class Rows(TypedDict):
     """One page of the rows of a table or of a draft.
 
@@ -151,7 +158,7 @@ class Rows(TypedDict):
     table: TableJson
     draft: DraftJson | None
     columns: list[ColumnJson]
-    rows: list[RowJson]
+    rows: Annotated[list[RowJson], PayloadMark(_withhold_uses)]
     total: int
     found: int
     offset: int

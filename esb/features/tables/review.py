@@ -36,6 +36,7 @@ from esb.features.tables.open_edits import read_disk
 from esb.features.tables.readings import cells_of_changes, read_cells
 from esb.features.tables.requests import ReviewRequest
 from esb.features.tables.responses import CellProblem, Review, RowChange
+from esb.features.tables.rights import may_name_messages
 from esb.features.tables.slips import find_slips, find_taken_back
 from esb.features.tables.table import Row, Table, is_blank
 from esb.features.tables.template_rows import describe_rows
@@ -166,6 +167,8 @@ async def _add_effects(
     impact = impact_json(compared, control.names)
     if request.get("withhold"):
         impact = hide_in_impact(impact)
+    if not may_name_messages(request, table):
+        impact["groups"] = [{**group, "examples": []} for group in impact["groups"]]
     review["impact"] = translate_names(impact, ImpactJson, control.names.inverse)  # the endpoint translates it back
     review["summary"] = list(describe_impact(impact))
     if bus.cluster.node.is_clustered:

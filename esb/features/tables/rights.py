@@ -7,11 +7,12 @@ from collections.abc import Collection
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import Forbidden, check_name
 from esb.admin.request_types import ActingUser
+from esb.config.hidden_rows import field_mask
 from esb.config.person_names import is_among
 from esb.features.drafts.draft import actor_of, is_admin
 from esb.features.tables.catalog import read_catalog
+from esb.features.tables.requests import NamingCaller
 from esb.features.tables.table import Table
-from esb.message.masking import Mask
 
 
 def is_responsible(caller: ActingUser, table: Table) -> bool:
@@ -28,13 +29,21 @@ def may_read(caller: ActingUser, table: Table) -> bool:
     """Whether the caller may read a table's rows. Only admins, editors and approvers read one with hidden values."""
     if is_responsible(caller, table):
         return True
-    mask = Mask(table.config.hidden_fields)
+    mask = field_mask(table.config)
     compared = [
         text for use in table.uses for text in (use.options.get("on", ""), *use.options.get("when", {}).values())
     ]
     if not table.uses[0].file:
         compared += [cells[table.columns.index("when")] for _, cells in table.rows]
-    return may_list(caller, table) and not any([*map(mask.hides, table.columns), *map(mask.hidden_field_in, compared)])
+    if table.kind == "lookup":
+        compared += table.columns
+    reads_hidden = any(mask.hidden_field_in(text, route) for route in ("", *table.routes) for text in compared)
+    return may_list(caller, table) and not (reads_hidden or any(map(mask.hides, table.columns)))
+
+
+def may_name_messages(caller: NamingCaller, table: Table) -> bool:
+    """Whether the caller may learn which messages a row has matched, and so a value of these messages."""
+    return not caller.get("withhold") or is_responsible(caller, table)
 
 
 def may_edit(caller: ActingUser, table: Table) -> bool:

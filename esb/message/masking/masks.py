@@ -40,6 +40,9 @@ from esb.redaction import (
 MIN_VALUE_CHARS: Final = 3
 """Shorter values are hidden only in their fields."""
 
+PROTECTED_FIELD: Final = "(protected)"
+"""Stands for the name of a field that a step protects. Other fields of that name are not hidden."""
+
 _MIN_CHARS_IN_WORD: Final = 8
 """A shorter value is found only as a whole word."""
 _REST_OF_WORD: Final = re.compile(r"[\w+/=]*", re.ASCII)
@@ -52,6 +55,7 @@ Hit = tuple[int, int, Origin]
 _WORD: Final = re.compile(r"@?[\w:-]+")
 _OWN_FIELD: Final = re.compile(rf"(?<![\w.])(?:source\.(?:{'|'.join(sorted(SOURCE_FACTS))})|message\.\w+)\b")
 """A field in an expression that esb has filled, not the sender."""
+_ROOT_OR_CHOICE: Final = re.compile(r"""^body(?=[.\[])|\[(?:\d+|@?\w+!?=[^]]*)\]""")
 _SCHEME: Final = re.compile(r"\b(Bearer|Basic)(\s+)[A-Za-z0-9+/=._~-]{8,}", re.IGNORECASE)
 _ALIAS: Final = re.compile(r"\*\*\*|(?:pii|phi|pci|secret|hidden):[0-9a-f]{8}|VALUE`")
 """A replacement, or the placeholder at the end of a command in an advice."""
@@ -63,6 +67,11 @@ _MAX_NESTING: Final = 2
 def _fold(text: str) -> str:
     """Normalises a text for a search: lower case, one kind of quote, and a space for `+`. Its length stays."""
     return fold_signs(text).replace("İ", "i").replace("ς", "σ").lower()
+
+
+def _list_names(path: str) -> set[str]:
+    """The names of the fields in a path, in lower case."""
+    return set(re.findall(r"\w+", _ROOT_OR_CHOICE.sub(" ", path.lower())))
 
 
 def _most_similar(values: Sequence[str], text: str) -> tuple[int, str]:
@@ -138,11 +147,17 @@ def _hide_all(name: str, value: Any) -> str:
 
 class Mask:
     """Hides fields named like a secret, fields of `[bus] hide` and of contracts, logins, and the secrets themselves
-    wherever they stand. `alias` returns the replacement of a field's value."""
+    wherever they stand. `alias` returns the replacement of a field's value. `protected` has the paths that steps
+    protect, by route. Their values are hidden in the keys, placeholders and tables of that route."""
 
     def __init__(
-        self, hide: Iterable[str] = (), secrets: Secrets | None = None, alias: Callable[[str, Any], str] | None = None
+        self,
+        hide: Iterable[str] = (),
+        secrets: Secrets | None = None,
+        alias: Callable[[str, Any], str] | None = None,
+        protected: Mapping[str, Iterable[str]] = {},
     ) -> None:
+        self._protected = protected
         self._hide = frozenset(name.lower() for name in hide)
         self._secrets = secrets
         self._alias = alias or _hide_all
@@ -182,9 +197,18 @@ class Mask:
                 self._hidden_names[name] = hidden
         return hidden
 
-    def hidden_field_in(self, expression: str) -> str | None:
-        """The first hidden field that an expression names; None when there is none."""
-        return next((word for word in _WORD.findall(_OWN_FIELD.sub("", expression)) if self.hides(word)), None)
+    def hidden_field_in(self, expression: str, route: str = "") -> str | None:
+        """The first hidden field that an expression names; None when there is none.
+
+        For an expression of a `route` it is `PROTECTED_FIELD` if the expression has all names of a protected path.
+        """
+        text = _OWN_FIELD.sub("", expression)
+        hidden = next((word for word in _WORD.findall(text) if self.hides(word)), None)
+        if hidden is not None or route not in self._protected:
+            return hidden
+        names = set(re.findall(r"\w+", text.lower()))
+        is_protected = any(_list_names(path) <= names for path in self._protected[route])
+        return PROTECTED_FIELD if is_protected else None
 
     def with_values_of(self, *bodies: Any, source: Mapping[str, Any] = {}) -> Mask:
         """A mask that also hides the values of these bodies' hidden fields wherever a target's response, an error or
@@ -192,11 +216,11 @@ class Mask:
         content = {name: value for name, value in source.items() if name not in SOURCE_FACTS}
         return self._with_origins(self._find_origins([*bodies, content], _MAX_NESTING))
 
-    def with_placeholders(self, values: Mapping[str, str], *, all_hidden: bool = False) -> Mask:
+    def with_placeholders(self, values: Mapping[str, str], route: str = "", *, all_hidden: bool = False) -> Mask:
         """Returns a mask that also hides the values of a target's placeholders whose expressions name a hidden
         field.
         """
-        fields = {expression: self.hidden_field_in(expression) for expression in values}
+        fields = {expression: self.hidden_field_in(expression, route) for expression in values}
         return self._with_origins(
             (field or "", text)
             for expression, field in fields.items()
@@ -224,7 +248,7 @@ class Mask:
         return mask
 
     def _with_origins(self, origins: Iterable[Origin]) -> Mask:
-        shortest = MIN_VALUE_CHARS if self._hide else MIN_SECRET_CHARS
+        shortest = MIN_VALUE_CHARS if self._hide or self._protected else MIN_SECRET_CHARS
         mask = copy(self)
         mask._known = self._known.with_values(
             (name, leaf)

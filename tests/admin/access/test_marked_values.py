@@ -17,7 +17,7 @@ import aiohttp
 import click
 import pytest
 from click.testing import CliRunner
-from support.marked_bus import PAYLOAD, marked, marked_bus, marks_in
+from support.marked_bus import PAYLOAD, PROTECTED, marked, marked_bus, marks_in
 from support.ports import free_port
 from support.users import bearer
 
@@ -38,6 +38,10 @@ WITHOUT_MESSAGES = {
 OWN_FILE = {"eval", "convert"}
 """Commands that print a file which the person has given."""
 KINDS = ("dead", "parked", "quarantine", "held")
+WITH_BODIES = re.compile(
+    r"^ada: GET .*/(messages/|explain/|trace/|held/\w+/(show|preview|replay))|^esb held (show|export)"
+)
+"""The requests of an admin that show a body."""
 LAST = ("release", "replay", "waive", "discard", "reset", "pause", "drain")
 """Requests that take items away from the others, in their order."""
 WORDS = {
@@ -181,6 +185,7 @@ async def test_no_command_route_page_log_line_or_metric_has_a_marked_value(
 
     assert {place: marks for place, text in shown.items() if (marks := marks_in(text))} == {}
     assert [place for place, text in shown.items() if place.startswith("vera") and PAYLOAD in text] == []
+    assert [place for place, text in shown.items() if PROTECTED in text and not WITH_BODIES.search(place)] == []
     assert PAYLOAD in shown["ada: GET /held/dead"]
     assert "the first row" in shown["esb sources reset rows"]
     assert {"Qzlarge7", "Qzpart7", "Qzpacked7", "Qzcell7"} <= marks_in(*clear.values())

@@ -7,6 +7,7 @@ import json
 import pytest
 from support.small_configs import lint_messages, registry
 
+from esb.admin.access.redactor import Redactor
 from esb.admin.control_bus import create_control_bus
 from esb.config.loader import load
 from esb.config.tools.error_pages import MANUAL
@@ -43,7 +44,7 @@ async def test_otherwise_gets_only_the_rest_and_a_copy_of_everything_can_be_writ
         assert sent["erp"] == ["DE"]
         assert sorted(sent["clerk"]) == for_clerk
         past = create_control_bus(bus.bus).past_configs
-        traced = await past.recall_cases(await past.read_journey(german.id))
+        traced = await past.recall_cases(await past.read_journey(german.id), Redactor(past.config))
         assert traced and all(case.leaves for case in traced)
 
 

@@ -10,6 +10,7 @@ from support.table_bus import open_table_bus
 from support.users import USERS, user_section
 from support.workbooks import workbook
 
+from esb.admin.access.redactor import Redactor
 from esb.admin.control_bus import create_control_bus
 from esb.admin.messages.past_configs import running_replanner
 from esb.config.hidden_rows import hide_rows
@@ -52,7 +53,7 @@ async def send(bus, **fields):
     await bus.settled()
     past = create_control_bus(bus.bus).past_configs
     journey = await past.read_journey(accepted.id)
-    return journey.message.state, await past.recall_cases(journey)
+    return journey.message.state, await past.recall_cases(journey, Redactor(past.config))
 
 
 def reached(bus):
@@ -141,7 +142,7 @@ async def test_a_new_row_releases_its_message_and_earlier_ones_keep_their_rows(k
         await bus.harness.settled()
         assert reached(bus.harness) == ["leipzig", "hamburg"]
         past = create_control_bus(bus.bus).past_configs
-        assert (await past.recall_cases(await past.read_journey(earlier.id)))[-1].case == "AT"
+        assert (await past.recall_cases(await past.read_journey(earlier.id), Redactor(past.config)))[-1].case == "AT"
 
 
 @pytest.mark.parametrize(
