@@ -31,7 +31,7 @@ from esb_plugins.adapters.sql.target import Result, TableTarget, counted_rows
 from esb_plugins.adapters.sql.zones import zones_for_writing
 from msgspec.structs import replace
 
-from esb import Context, Delivery, DeliveryError, Receipt, Rejected, Unavailable, has_vanished
+from esb import Context, Delivery, DeliveryError, Receipt, Rejected, Unavailable, call_before_sending, has_vanished
 
 KEYS_TABLE: Final = "esb_listed_keys"
 HELD_TABLE: Final = "esb_held_keys"
@@ -203,7 +203,7 @@ class ListWrite:
         else:
             deleted = await self._delete_unreferred([it for it in cascades if not it.is_own], self._table)
         async with aclosing(self._pieces()) as pieces:
-            await self._write_all(writer, ((piece, bind_piece(writer, piece)) async for piece in pieces))
+            await self._write_all(writer, ((piece, self._bind(writer, piece)) async for piece in pieces))
         groups = []
         for (names, values), (replaced, listed) in shrunk.items():
             if self._is_short(replaced, listed):  # the list may have further rows in another spelling
@@ -214,6 +214,10 @@ class ListWrite:
         self._require_enough(deleted, self._count)
         await self._commit()
         return deleted
+
+    def _bind(self, writer: TableWriter, piece: Piece) -> list[BoundRow]:
+        """Converts the rows of a piece. A doubt about one of its values parks the list."""
+        return call_before_sending([self._delivery], bind_piece, writer, piece)
 
     async def _write_all(self, writer: TableWriter, pieces: AsyncIterator[tuple[Piece, list[BoundRow]]]) -> None:
         """Writes all pieces, and prepares each one while the database writes the one before it.
@@ -460,7 +464,7 @@ GROUP BY {names} HAVING SUM(esb_gone) > 0 ORDER BY SUM(esb_gone) * 1e0 / SUM(esb
             raise Rejected("this group was taken out of a list under other settings. Send the whole list again")
 
     async def _write(self, writer: TableWriter, piece: Piece) -> None:
-        bound = bind_piece(writer, piece)
+        bound = self._bind(writer, piece)
         await self._database.execute(self._database.dialect.savepoint, ())
         await self._write_bound(writer, piece, bound, is_first=self._count == len(bound))
 
