@@ -11,10 +11,12 @@ from esb import Delivery
 class RowsOfPart(Protocol):
     """The further members of the deliveries of a part, with which a target needs no delivery for each row.
 
-    `part` has all that the rows share. `trees` are known only at the first attempt.
+    `part` has all that the rows share. `trees` are known only at the first attempt. With a `sequence` no row may
+    pass one that waits.
     """
 
     part: Delivery
+    sequence: str | None
     ids: Sequence[str]
     bodies: Sequence[bytes]
     trees: Sequence[Mapping[str, Any]] | None

@@ -20,7 +20,7 @@ from esb.engine.store.records import StoredDelivery
 from esb.engine.store.store import Store
 from esb.errors import DeliveryError, MaybeSent, Rejected, StoreError, Unavailable
 from esb.message.csv.flat_rows import FlatRows
-from esb.message.csv.joined_rows import DeliveryRows
+from esb.message.csv.joined_rows import ANY_KEY, DeliveryRows
 from esb.message.delivery_marks import AMONG_GOOD_KEY, ROWS_KEY
 from esb.message.exchange import Exchange
 from esb.message.ids import NumberedUids
@@ -38,13 +38,13 @@ class RowDeliveries(Mapping[int, Delivery]):
     """The delivery of each row of a part, by its position. They are made on demand, since a table needs only the `part`
     with its `ids` and its `trees`, or else its `bodies`.
 
-    An ordered part has a `sequence`. Its target may stop at a refused row, and give the later rows no result.
+    A part of one order key has a `sequence`. Its target may stop at a refused row, and give the later rows no result.
     """
 
     def __init__(self, stored: StoredDelivery, part: Delivery, rows: DeliveryRows, trees: FlatRows | None) -> None:
         assert rows.layout is not None
         self.part = part
-        self.sequence = None if stored.order_key is None else part.id
+        self.sequence = None if stored.order_key in (None, ANY_KEY) else part.id
         self._stored = stored
         self._positions = rows.sent_positions()
         self._rows = rows

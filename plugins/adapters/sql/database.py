@@ -50,6 +50,7 @@ _ABOUT_THE_ROW: Final = ("40002", "428C9")
 _GENERAL: Final = ("0A000", "37000", "42000", "72000", "HY000", "HY090", "HY104", "HY105", "S1000", "XX000")
 """States that databases give to faults of a row as well as to their own."""
 _OUT_OF_TIME: Final = ("57014", "HYT00", "S1T00")
+LOCKED: Final = "55P03"
 UNREADABLE_STRING: Final = "22S00"
 """A state of esb's own for a string that the database cannot convert, and does not quote."""
 _OF_A_PARAMETER: Final = (UNREADABLE_STRING, "22021", "22025", "2201B", "2201W", "2201X")
@@ -75,6 +76,10 @@ class ConnectionLost(Unavailable):
 
 class OutOfTime(Unavailable):
     """A time limit has ended a statement or a transaction: the `timeout` of the target, or a limit of the database."""
+
+
+class Locked(Unavailable):
+    """The wait for the lock of another transaction has reached its limit."""
 
 
 class NoResult(Rejected):
@@ -263,6 +268,8 @@ def error_of(state: str, message: str) -> DeliveryError:
         return Unauthorized(f"the database refuses the user: {message}")
     if state in _OUT_OF_TIME:
         return with_outage_words(OutOfTime("the database answered"), message)
+    if state == LOCKED:
+        return with_outage_words(Locked("another transaction has locked the row or its table"), message)
     if state in _GENERAL:
         return UnclearError(message)
     if state.startswith(_NOT_ABOUT_THE_ROW) and state not in _ABOUT_THE_ROW:

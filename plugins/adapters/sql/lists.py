@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
 from contextlib import aclosing
+from functools import partial
 from typing import Final
 
 from esb_plugins.adapters.sql.cascades import Cascade, read_cascades
@@ -113,7 +114,8 @@ class ListTarget(TableTarget):
                 self.connections.fresh(delivery, timer=timer) as database,
             ):
                 await database.begin()
-                return await ListWrite(options, context, database, delivery, timer, waiting).run(singly=singly)
+                renew_timeout = partial(self._begin_step, timer)
+                return await ListWrite(options, context, database, delivery, renew_timeout, waiting).run(singly=singly)
         except DeletionRefused:
             return await self._deliver_list(delivery, waiting, singly=True)
         except ShortGroups as short:
@@ -130,6 +132,10 @@ class ListTarget(TableTarget):
             text = f"nothing is {'deleted' if options.upsert else 'replaced'}: {refusal}"
             raise refusal.with_message(text) from refusal
 
+    def _begin_step(self, timer: asyncio.Timeout) -> None:
+        self.progressed_at = asyncio.get_running_loop().time()
+        timer.reschedule(self.progressed_at + self.context.timeout)
+
 
 class ListWrite:
     """Runs the statements that write one list in an open transaction. Each step has the whole timeout of the target."""
@@ -140,14 +146,14 @@ class ListWrite:
         context: Context,
         database: Database,
         delivery: Delivery,
-        timer: asyncio.Timeout,
+        renew_timeout: Callable[[], None],
         waiting: WaitingGroups | None,
     ) -> None:
         self._options = options
         self._context = context
         self._database = database
         self._delivery = delivery
-        self._timer = timer
+        self._renew_timeout = renew_timeout
         self._waiting = waiting
         self._table = database.dialect.path(str(options.table))
         self._name = str(options.table)
@@ -511,6 +517,3 @@ GROUP BY {names} HAVING SUM(esb_gone) > 0 ORDER BY SUM(esb_gone) * 1e0 / SUM(esb
         rest = f", leaving {short.left}" if short.left < self._count else ""
         cut = _MAY_BE_CUT if self._may_be_cut and short.left < short.replaced else ""
         return ShortList(f"{counts} of {self._name}{which}{rest}; nothing is deleted until you release it{cut}")
-
-    def _renew_timeout(self) -> None:
-        self._timer.reschedule(asyncio.get_running_loop().time() + self._context.timeout)

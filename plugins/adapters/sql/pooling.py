@@ -47,6 +47,7 @@ class Session(Struct):
     writer: Writer
     opened_at: float
     timer: asyncio.Timeout
+    has_short_lock_wait: bool = False
 
 
 class Group(Struct, frozen=True, kw_only=True):

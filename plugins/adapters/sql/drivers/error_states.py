@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from esb_plugins.adapters.sql.database import UNREADABLE_STRING
+from esb_plugins.adapters.sql.database import LOCKED, UNREADABLE_STRING
 
 _BAD_ROW: Final = "22000"
 _NO_RIGHT: Final = "42501"
@@ -17,7 +17,7 @@ _BUSY_OR_FULL: Final = "53000"
 _NO_CONNECTION: Final = "08000"
 _INTERRUPTED: Final = "57014"
 _RAISED: Final = "45000"
-_ASKS_FOR_RETRY: Final = ("08", "40", "53", "55006", "55P03", "57", "58")
+_ASKS_FOR_RETRY: Final = ("08", "40", "53", "55006", LOCKED, "57", "58")
 """States with which the code of a user reports a lost connection, a conflict, a lock or a lack of resources."""
 
 _OF_SQL_SERVER: Final[Mapping[int, str]] = {
@@ -28,7 +28,8 @@ _OF_SQL_SERVER: Final[Mapping[int, str]] = {
     **dict.fromkeys((*range(9400, 9468), 13609), _BAD_ROW),  # wrong XML or JSON
     **dict.fromkeys((266, 3609, 3616, 3902, 3903, 3930, 3931, 3998, 6401), _BAD_ROW),  # a rollback in a procedure
     **dict.fromkeys((229, 230, 262, 297, 300), _NO_RIGHT),
-    **dict.fromkeys((701, 1101, 1105, 1204, 1222, 3906, 3960, 9002, 40197, 40501, 40613), _BUSY_OR_FULL),
+    **dict.fromkeys((701, 1101, 1105, 1204, 3906, 3960, 9002, 40197, 40501, 40613), _BUSY_OR_FULL),
+    1222: LOCKED,
 }
 _RAISED_IN_SQL_SERVER: Final = range(50_000, 2**31)
 """The numbers of RAISERROR and THROW."""
@@ -41,7 +42,8 @@ _OF_ORACLE: Final[Mapping[int, str]] = {
     **dict.fromkeys((1403, 1422, 1427, 1428, 1476, 6502, 6510, 6592, 30926), _BAD_ROW),  # a procedure fails for it
     **dict.fromkeys((14300, 14400, 14402), _BAD_ROW),  # no partition for the value
     1031: _NO_RIGHT,
-    **dict.fromkeys((54, 60, 1555, 4061, 4068, 8177, 16000, 30006), _BUSY_OR_FULL),
+    **dict.fromkeys((60, 1555, 4061, 4068, 8177, 16000), _BUSY_OR_FULL),
+    **dict.fromkeys((54, 30006), LOCKED),
     **dict.fromkeys((1536, 1652, 1653, 1654, 1688, 1691, 4031, 30036), _BUSY_OR_FULL),
     **dict.fromkeys((28, 1012, 1089, 2396, 3113, 3114, 3135), _NO_CONNECTION),
 }
@@ -55,7 +57,8 @@ _OF_MARIADB: Final[Mapping[int, str]] = {
     **dict.fromkeys((1526, 1748), _BAD_ROW),  # no partition for the value
     **dict.fromkeys(range(4037, 4045), _BAD_ROW),  # wrong JSON
     **dict.fromkeys((1044, 1142, 1143, 1370), _NO_RIGHT),
-    **dict.fromkeys((1021, 1030, 1041, 1114, 1180, 1197, 1205, 1206, 1290, 1412, 1615, 1836), _BUSY_OR_FULL),
+    **dict.fromkeys((1021, 1030, 1041, 1114, 1180, 1197, 1206, 1290, 1412, 1615, 1836), _BUSY_OR_FULL),
+    1205: LOCKED,
     1317: _INTERRUPTED,
     1927: _NO_CONNECTION,  # an administrator has ended it
     1969: _INTERRUPTED,  # max_statement_time

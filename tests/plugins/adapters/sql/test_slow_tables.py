@@ -7,17 +7,21 @@ from contextlib import asynccontextmanager
 
 import asyncpg
 import pytest
-from esb_plugins.adapters.sql.database import OutOfTime
+from esb_plugins.adapters.sql.database import Locked, OutOfTime
 from esb_plugins.adapters.sql.drivers.connecting import connect as connect_database
 from esb_plugins.adapters.sql.drivers.sqlite import SqliteDriver
 from esb_plugins.adapters.sql.target import RowTarget
 from esb_plugins.adapters.sql.transaction_size import TransactionSize
+from msgspec.structs import replace
 from support.amqp_bus import running
 from support.servers.databases import PASSWORD, by_psqlodbc, mariadb_server, postgresql_server, sqlite_file
 from support.sql_targets import delivery, opened
 from support.waiting import be_slow, until
 
 from esb import Incoming, MaybeSent, Unavailable
+from esb.admin.control_bus import create_control_bus
+from esb.admin.monitoring.incidents import find_problems
+from esb.admin.monitoring.status import read_status
 from esb.engine.delivery.failures import attempts_log
 from esb.testing.harness import open_harness
 
@@ -270,6 +274,76 @@ async def test_a_locked_row_does_not_hold_up_the_others(db):
         await other.close()
         await bus.advance(60)
     assert counts(db) == (10, 10)
+
+
+@asynccontextmanager
+async def locking(db, rows):
+    """Holds an open transaction of a clerk, who has locked these rows of a new table."""
+    db.run(f"CREATE TABLE t (n int PRIMARY KEY, id varchar(200)); INSERT INTO t (n) VALUES ({'), ('.join(rows)})")
+    async with opened(db, table="t") as clerk, clerk.connections.fresh() as database:
+        await database.begin()
+        await database.execute("UPDATE t SET id = NULL", ())
+        yield
+
+
+def written(db):
+    return int(db.run("SELECT count(*) FROM t WHERE id IS NOT NULL")[0])
+
+
+async def send_prices(bus, count=200):
+    await bus.send("rows", json.dumps([{"n": n, "id": "new"} for n in range(count)]))
+    await bus.settled()
+
+
+@on("postgresql", "mariadb", "psqlodbc")
+@pytest.mark.parametrize("size", [", size = 100", ", size = 1"], ids=["parts", "single rows"])
+async def test_locked_rows_of_a_file_hold_up_only_themselves_and_the_status_names_the_lock(db, size, monkeypatch):
+    monkeypatch.setattr("esb_plugins.adapters.sql.lock_waits.MAX_WAIT_S", 0.2)
+    text = config(db.url, 'upsert = "n"', size, "60s")
+    async with open_harness(text, files={"password": PASSWORD}, real=["db"]) as bus:
+        async with locking(db, ["5", "6", "150"]):
+            await send_prices(bus)
+            assert written(db) == 197
+            (problem,) = find_problems(await read_status(create_control_bus(bus.bus), {}))
+            assert "has locked the row" in problem.reason
+        await bus.advance(60)
+    assert written(db) == 200
+
+
+@on("postgresql")
+async def test_no_row_of_an_ordered_file_passes_a_locked_one(db, monkeypatch):
+    monkeypatch.setattr("esb_plugins.adapters.sql.lock_waits.MAX_WAIT_S", 0.2)
+    text = config(db.url, 'upsert = "n"\norder_by = "all"\nwhen_stuck = "skip"', ", size = 10", "60s")
+    async with open_harness(text, files={"password": PASSWORD}, real=["db"]) as bus:
+        async with locking(db, ["5"]):
+            await send_prices(bus, 20)
+            assert written(db) == 5
+        await bus.advance(60)
+    assert written(db) == 20
+
+
+@on("postgresql", "mariadb")
+async def test_a_locked_row_fails_alone_in_a_batch_of_statements_and_the_short_wait_ends(db, monkeypatch):
+    monkeypatch.setattr("esb_plugins.adapters.sql.lock_waits.MAX_WAIT_S", 0.2)
+    setting = "SELECT @@innodb_lock_wait_timeout" if db.kind == "mariadb" else "SHOW lock_timeout"
+    async with locking(db, ["2"]), opened(db, statement="INSERT INTO t (n) VALUES (:n)", connections=1) as target:
+        results = await target.deliver_many([delivery({"n": n}) for n in range(5)])
+        async with target.connections.borrow() as loan:
+            ((limit,),) = (await loan.client.database.fetch(setting, (), 1)).values
+    assert [isinstance(result, Locked) for result in results] == [False, False, True, False, False]
+    assert [str(limit)] == db.run(setting)
+
+
+@on("sqlite")
+async def test_the_steps_of_a_long_call_count_as_progress(db, monkeypatch):
+    db.run("CREATE TABLE t (n int, id varchar(200))")
+    async with opened(db, table="t", replace="all") as target:
+        await target.deliver(replace(delivery([{"n": 1}]), values={"list": ""}))
+        assert target.progressed_at
+    let_first_transaction_run_out(monkeypatch)
+    async with opened(db, table="t") as target:
+        await target.deliver_many([delivery({"n": n}) for n in range(4)])
+        assert target.progressed_at
 
 
 def let_first_transaction_run_out(monkeypatch):
