@@ -97,6 +97,10 @@ class PoolWaits:
         self._is_closed = False
         self._is_paused = False
 
+    @property
+    def count(self) -> int:
+        return len(self._is_unsent_by_wait)
+
     @contextmanager
     def watch(self, future: asyncio.Future[Any], *, is_unsent: bool = True) -> Iterator[None]:
         """Registers an attempt's wait for a pooled connection during the block, so that the wait can be ended when the

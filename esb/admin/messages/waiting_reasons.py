@@ -146,6 +146,11 @@ _HALTS: Mapping[str, tuple[str, str, str]] = {
         "nothing to do: esb sends it when the time is over. To send at once, run esb waiting now {name}",
         "esb waiting now {name}",
     ),
+    "stalled": (
+        "the target makes no progress, because {reason}",
+        "look for locks and long work at its server. To test the target, run esb probe {name}",
+        "esb probe {name}",
+    ),
     "queue": (
         "the target's queue cannot be used: {reason}",
         "fix the queue at the broker. The delivery is then sent",
@@ -221,9 +226,9 @@ def explain_delivery(
         why = f"request sent to route {route}, waiting for the reply"
         do = f"esb trace {row.uid}"
         return WaitReason(why, row.accepted_at, None, f"{do} shows where the request is", do)
-    if in_progress:
-        return _explain_in_progress(row, spec)
     kind = "" if halt is None else halt.kind
+    if in_progress and kind != "stalled":
+        return _explain_in_progress(row, spec)
     if halt is not None and kind not in ("stopped", *_BROKER_HALTS):
         return explain_halt(row.target, halt, row.accepted_at)
     if row.state == "forwarded":

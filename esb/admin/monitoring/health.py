@@ -123,6 +123,7 @@ async def list_problems(control: ControlBus) -> list[ProblemJson]:
         *await list_crash_problems(control),
         *_reading_problems(control),
         *occupancy_problems(control),
+        *_stall_problems(control),
         *list_hanging_polls(control),
         *list_refused_partners(control),
         *await list_source_problems(control),
@@ -221,6 +222,23 @@ def occupancy_problems(control: ControlBus) -> list[ProblemJson]:
             "command": f"esb waiting --target {control.names.shown('target', name)}",
         }
         for name, reason in _list_reasons(control, is_overdue=True)
+    ]
+
+
+def _stall_problems(control: ControlBus) -> list[ProblemJson]:
+    """Returns a problem for each target that makes no progress. Failed attempts have their own line in the status."""
+    lanes = {} if control.bus is None else control.bus.outbound.lanes
+    stalls = {name: lane.connection.find_stall() for name, lane in lanes.items()}
+    return [
+        {
+            "component": f"target.{name}",
+            "state": "degraded",
+            "title": f"Target {control.names.shown('target', name)} makes no progress",
+            "reason": reason,
+            "command": f"esb waiting --target {control.names.shown('target', name)}",
+        }
+        for name, reason in stalls.items()
+        if reason
     ]
 
 

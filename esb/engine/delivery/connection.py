@@ -8,6 +8,7 @@ from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontext
 from typing import Any, Protocol, TypeVar, runtime_checkable
 
 from esb.config.specs.targets import TargetSpec
+from esb.engine.delivery.progress import Progress
 from esb.engine.routing.request_builders import RequestBuilder
 from esb.errors import MaybeSent, Unavailable
 from esb.message.delivery_guesses import work_before_sending
@@ -32,6 +33,10 @@ class SelfTimedTarget(Protocol):
     @property
     def most_deliveries(self) -> int:
         """The number of deliveries that it can write in one transaction now."""
+
+    @property
+    def progressed_at(self) -> float:
+        """The time of the event loop at which it has last done a step of a call."""
 
     def wind_down(self, error: Unavailable, /) -> None:
         """Makes a running call raise `error` instead of beginning another transaction."""
@@ -71,6 +76,7 @@ class TargetConnection:
         """Whether the adapter runs another author's code, whose calls are watched and whose results are checked."""
         self.pool_waits = PoolWaits()
         self._deadlines = Deadlines(float(spec.timeout))
+        self._progress = Progress(float(spec.timeout))
         self._stack = AsyncExitStack()
         if spec.off is not None:
             self.was_opened.set()
@@ -140,8 +146,24 @@ class TargetConnection:
             except BaseException:
                 adapter_call.close()
                 raise
-        if self.self_timed is not None and self.self_timed.keeps_timeout(len(deliveries)):
-            return await adapter_call
+        loop = task.get_loop()
+        self._progress.begin(loop.time())
+        try:
+            if self.self_timed is not None and self.self_timed.keeps_timeout(len(deliveries)):
+                return await adapter_call
+            return await self._call_in_time(adapter_call, task, deliveries)
+        finally:
+            self._progress.end(loop.time())
+
+    def find_stall(self) -> str:
+        """Returns why the target makes no progress, or "" if it does, or has nothing to do."""
+        stepped_at = 0.0 if self.self_timed is None else self.self_timed.progressed_at
+        now = asyncio.get_running_loop().time()
+        return self._progress.find_stall(now, stepped_at=stepped_at, waiting_calls=self.pool_waits.count)
+
+    async def _call_in_time(
+        self, adapter_call: Coroutine[Any, Any, T], task: asyncio.Task[Any], deliveries: Collection[Delivery]
+    ) -> T:
         deadline = self._deadlines.start(task)
         DEADLINE.set(deadline)
         try:
