@@ -396,9 +396,8 @@ async def test_an_unknown_error_is_about_its_row_only_if_other_rows_are_taken(db
 async def test_a_lock_makes_no_dead_letter(db: Server, table: str) -> None:
     db.run(table)
     async with opened(db, table="t") as target:
-        with pytest.raises(Unavailable):
-            await outcomes(target, [{"v": 1}, {"v": "bad"}])
-    assert db.run("SELECT v FROM t") == []
+        assert await outcomes(target, [{"v": 1}, {"v": "bad"}]) == ["Receipt", "Locked"]
+    assert db.run("SELECT v FROM t") == ["1"]
 
 
 @on("postgresql")
