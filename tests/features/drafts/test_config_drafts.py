@@ -179,10 +179,10 @@ async def test_the_editor_hides_constants_as_the_other_pages_do(api: Api, tmp_pa
 
 
 async def test_playground_and_plan_show_no_secret_variable(tmp_path: Path) -> None:
-    async with open_page_bus(tmp_path, CONFIG + '[var]\napi_key = "hunter2x"\nsite = "Ulm"') as bus:
+    async with open_page_bus(tmp_path, CONFIG + '[var]\nsync_token = "hunter2x"\nsite = "Ulm"') as bus:
         api = Api(bus.client)
         await bus.harness.send("orders", '{"id": 7}')
-        draft = await api.edit('"body.id"', '"var.api_key"\nsite = "var.site"')
+        draft = await api.edit('"body.id"', '"var.sync_token"\nsite = "var.site"')
         tried = await api("playground", draft=draft["draft"], route="orders", body="e30=")
         shown = [str(tried), str(await api("plan", **draft))]
         assert [("Ulm" in text, "hunter2x" in text) for text in shown] == [(True, False)] * 2

@@ -81,8 +81,8 @@ async def test_a_probe_shows_its_result_and_an_unknown_name_suggests_the_similar
 
 @pytest.mark.slow
 async def test_no_page_shows_a_login_and_the_plan_no_payload_without_the_right(tmp_path: Path) -> None:
-    headers = 'headers = { Ocp-Apim-Subscription-Key = "literal-1", X-Team = "sales" }\ntimeout ='
-    text = PLANT.replace("timeout =", headers).replace("[map.order]", '[var]\napi_token = "literal-2"\n[map.order]')
+    headers = 'headers = { X-Access-Key = "literal-1", X-Team = "sales" }\ntimeout ='
+    text = PLANT.replace("timeout =", headers).replace("[map.order]", '[var]\nsync_token = "literal-2"\n[map.order]')
     text += USERS + user_section("carl", "admin")
     async with open_page_bus(tmp_path, text, FILES) as bus:
         await send_orders(bus.harness, 1, total=987)

@@ -31,13 +31,17 @@ PROTECTED = """
 hide = ["City"]
 step_timeout = "1h"
 budget = 1000000000000
+[[waive]]
+code = "W326"
+at = "var"
+reason = "the workbench must hide it"
 [var]
 password = "Qzvariable7"
 [secrets]
 field-key = "file:key"
 [route.protect]
 from = { memory = "protect" }
-do = [{ read = "json" }, { tokenize = ["body.iban"] }, { set = { "body.password" = '"Qzconstant7"' } }, { write = "json" }]
+do = [{ read = "json" }, { tokenize = ["body.iban"] }, { set = { "body.sync_token" = '"Qzconstant7"' } }, { write = "json" }]
 to = ["books"]
 [[test]]
 name = "one"
@@ -73,9 +77,9 @@ file = "forms"
 name = "{body.card}.json"
 [route.forms]
 from = { memory = "forms" }
-do = [{ read = "json", types = { card = "int" } }, { set = { "body.token" = '"Qzset7"' } },
-  { keep = '"Qzfirst7" != body.token', reason = "known" },
-  { keep = '!(body.token == "Qzkeep7")', reason = "known" }, { set = { "body.db" = 'var.db' } }, { write = "json" }]
+do = [{ read = "json", types = { card = "int" } }, { set = { "body.sync_token" = '"Qzset7"' } },
+  { keep = '"Qzfirst7" != body.sync_token', reason = "known" },
+  { keep = '!(body.sync_token == "Qzkeep7")', reason = "known" }, { set = { "body.db" = 'var.db' } }, { write = "json" }]
 cases = [
   { name = "known", when = 'body.iban == "x"', to = ["hook", "files"] },
   { name = "rest", otherwise = true, to = ["postgres", "maria"] },
