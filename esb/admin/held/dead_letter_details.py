@@ -122,6 +122,8 @@ class HeldDetails(HeldItemJson, FailureJson, VersionsJson, EditNote, WithNext):
     """Everything that `esb held show` and the page of an item show about one held item."""
 
     is_edit_untried: bool
+    address: list[str]
+    """The options of the target that have values of the message, as a release sends them."""
     failing_paths: list[str]
     """The fields that the failing expression reads, such as `body.qty`."""
     encoding: str
@@ -154,6 +156,7 @@ class DeadLetterDetails(Struct, frozen=True):
     named_encoding: NamedEncoding
     csv_form: Callable[[str], CsvForm | None]
     config: Config
+    read_address: Callable[[DeadLetterRecord, Redactor], Awaitable[list[str]]]
 
     async def describe(self, item: dead_letter_queries.DeadLetter, cut: int | None, redactor: Redactor) -> HeldDetails:
         """The details of one item. Each body is cut after `cut` bytes; None shows it whole."""
@@ -183,6 +186,7 @@ class DeadLetterDetails(Struct, frozen=True):
             **_describe_edit(edit),
             "title": example or _make_title(record, redactor),
             "is_edit_untried": is_edit_untried,
+            "address": await self.read_address(record, redactor),
             "failing_paths": list(dict.fromkeys(list_named_paths(content.failing_expression))),
             "encoding": self.named_encoding(item.route, item.target),
             "csv": None if item.target else self.csv_form(item.route),

@@ -132,6 +132,7 @@ class EditedFolder(TypedDict):
     edited: int
     unchanged: int
     absent: int
+    warnings: list[str]
     next: str
 
 
@@ -174,18 +175,21 @@ def _edit_all(
     file: Path | None, kind: str, selection: Mapping[str, Any], folder: Path, fields: Mapping[str, str | None]
 ) -> EditedFolder:
     """Replaces the bodies that differ from their files in the folder."""
-    counts: EditedFolder = {"edited": 0, "unchanged": 0, "absent": 0, "next": "esb held list"}
+    counts: EditedFolder = {"edited": 0, "unchanged": 0, "absent": 0, "warnings": [], "next": "esb held list"}
     for item in read_dead_letters(file, kind, selection, whole=False):
         path = folder / item["id"]
         if path.is_file():
-            edited = _edit_one(file, kind, item["id"], path.read_bytes(), fields, other=True)["edited"]
-            counts["edited" if edited else "unchanged"] += 1
+            response = _edit_one(file, kind, item["id"], path.read_bytes(), fields, other=True)
+            counts["edited" if response["edited"] else "unchanged"] += 1
+            counts["warnings"] += response.get("warnings", ())
         else:
             counts["absent"] += 1
     return counts
 
 
-def _print_edited(response: Mapping[str, object]) -> None:
+def _print_edited(response: Mapping[str, Any]) -> None:
     print_line(f"{response['edited']} edited")
+    for warning in dict.fromkeys(response.get("warnings", ())):
+        print_line(f"! {warning}", err=True)
     if "unchanged" in response:
         print_line(f"{response['unchanged']} not changed, {response['absent']} without a file", err=True)

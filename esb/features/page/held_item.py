@@ -63,6 +63,8 @@ async def fix(page_request: PageRequest) -> web.Response:
         )
     except Refused as error:
         return await _render(page_request, refusal=error, typed=typed)
+    if found.get("warnings"):
+        return _report_edit(page_request, found)
     selection = parse_held(kind, {"ids": [name]}).as_seen(found)
     if form.get("anyway"):
         return await send_selection_anyway(page_request, selection)
@@ -106,6 +108,8 @@ async def upload(page_request: PageRequest) -> web.Response:
 def _report_edit(page_request: PageRequest, found: Edited) -> web.Response:
     kind, name = _item_of(page_request)
     saved = ActionNotice("ok", "The body is saved, and the original is kept. Nothing has been sent yet.")
+    if warnings := found.get("warnings"):
+        saved = ActionNotice("attention", f"The body is saved, but {warnings[0]}. Nothing has been sent yet.")
     unchanged = ActionNotice("info", "The stored body has this text already: nothing was changed.")
     address = url("/ui/held", kind, "item", name)
     return page_request.redirect(address, saved if found["edited"] else unchanged)

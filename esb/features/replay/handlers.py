@@ -277,7 +277,7 @@ async def describe_trial(
             view = await with_request(view, built, redactor.with_placeholders(values), PREVIEW_BYTES)
         outputs.append(view)
     return {
-        **trial_json(trial),
+        **trial_json(trial.with_address(builders.services, redactor)),
         "failure": redactor.redact_text(trial.failure),
         "trouble": (await control.query(read_troubles, [trial.id]))[trial.id],
         "details": [] if request.get("withhold") else [redactor.redact_text(line) for line in trial.details],

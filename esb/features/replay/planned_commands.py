@@ -19,6 +19,7 @@ import click
 import msgspec
 from msgspec.structs import astuple, replace
 
+from esb.admin.access.redactor import Redactor
 from esb.admin.api.name_fields import translate_names
 from esb.admin.changes.waiting_report import REPLACED, UpdateReport, count_findings
 from esb.admin.held.failed_deliveries import DeliveryTrial, Planning, read_stored
@@ -319,6 +320,8 @@ async def _try_stores(
     only_changed = bool(request.get("changed"))
     remarks = Remarks(running.names)
     async with open_watched_replanner(config, planning.registry, SystemClock()) as replanner:
+        services = replanner.requests.services
+        redactor = Redactor(config)
         for store in find_stores(config.data_folder).values():
             with open_reader(store, seconds=600.0) as reader:
                 unstored += reader.query(count_unstored, request)
@@ -334,7 +337,7 @@ async def _try_stores(
                     if request["kind"] == "delivered":  # an item or a row that is not sent overwrites nothing
                         unsent.update(trial.row for trial in checked if not trial.rows)
                         unsent.update(trial.row for trial in checked for row in trial.rows if row.kind == "outdated")
-                    trials += [replace(trial, repeat=None) for trial in found]
+                    trials += [replace(trial.with_address(services, redactor), repeat=None) for trial in found]
                 sent = [item for item in items if item.row not in unsent]
                 warnings += reader.query(read_warnings, running, sent, trials[first:])
     return trials, unstored, warnings + remarks.list_warnings()
@@ -437,6 +440,7 @@ def _print_trials(file: Path | None, response: _Trials, edits: int) -> None:
     for item in response["deliveries"][:MAX_SHOWN]:
         print_line(f"{names.label(item['id'])}  {item['failure'] and 'failed: ' + printable(item['failure'])}".rstrip())
         print_lines(item["details"] or ["same content as before"], prefix="    ")
+        print_lines(map(printable, item["address"]), prefix="    ")
     if len(response["deliveries"]) > MAX_SHOWN:
         print_line(f"... and {len(response['deliveries']) - MAX_SHOWN} more; --json shows all")
     _print_counts(response)

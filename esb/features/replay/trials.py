@@ -58,6 +58,7 @@ class TrialJson(TypedDict):
     failure: str
     verdict: str
     details: list[str]
+    address: list[str]
 
 
 def select_items(db: sqlite3.Connection, request: Mapping[str, Any], limit: int) -> list[Selected]:
@@ -140,6 +141,7 @@ def trial_json(item: DeliveryTrial) -> TrialJson:
         "failure": item.failure,
         "verdict": item.verdict,
         "details": list(item.details),
+        "address": list(item.address),
     }
 
 

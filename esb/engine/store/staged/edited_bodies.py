@@ -2,15 +2,44 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Final
 
-from esb.engine.store.outbox.rows import PendingWrite, add_body
+from msgspec import Struct
+
+from esb.engine.store.outbox import transitions
+from esb.engine.store.outbox.rows import PendingWrite, add_body, keyed_rows, pack
 from esb.engine.store.outbox.transaction import Transaction
-from esb.engine.store.records import NewBody
+from esb.engine.store.records import BusinessKeys, NewBody
 from esb.engine.store.sqlite.selects import select_value
+from esb.message.delivery_marks import UNCORRECTED_KEY, planned_values
 
 _NAMED: Final = """SELECT 1 FROM message WHERE id = :message AND :body IN (body, edited)
 UNION ALL SELECT 1 FROM delivery WHERE message = :message AND :body IN (body, edited) LIMIT 1"""
+
+
+class CorrectedValues(Struct, frozen=True):
+    """The values of a delivery, its order key, and the business keys of its message, as they are after an edit."""
+
+    values: Mapping[str, str]
+    order_key: str | None
+    keys: BusinessKeys
+
+
+def apply_corrected(
+    transaction: Transaction, row: int, message: int, values: Mapping[str, str], corrected: CorrectedValues
+) -> dict[str, str]:
+    """Stores the new keys of an edited delivery. Returns its `values` with the corrected placeholders."""
+    db = transaction.db
+    transitions.change_order_key(transaction, row, corrected.order_key)
+    if corrected.keys:
+        add_keyed = "INSERT OR IGNORE INTO keyed (value, name, message) VALUES (?, ?, ?)"
+        db.executemany(add_keyed, keyed_rows(corrected.keys, message))
+        db.execute("UPDATE message SET keys = ? WHERE id = ?", (pack(corrected.keys), message))
+    if planned_values(corrected.values) != planned_values(values):
+        db.execute("UPDATE delivery SET batch = '' WHERE id = ?", (row,))  # a batch has one address
+    others = {name: value for name, value in values.items() if name != UNCORRECTED_KEY}
+    return {**others, **corrected.values}
 
 
 def correct_message(transaction: Transaction, row: int, body: NewBody) -> None:
