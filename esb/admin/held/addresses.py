@@ -29,11 +29,12 @@ def describe_address(
         return []
     redactor = redactor.with_placeholders(planned)
     lines = []
-    for option, (template, quote) in compile_templates(spec, services.environment.compile_template).items():
-        if template.constant is None:
-            with suppress(KeyError):  # the target has got this placeholder later
-                text = redactor.redact_text(fill_template(template, quote, planned))
-                lines.append(f"{option} = {one_line(text, MAX_ADDRESS_CHARS)}")
+    for receiver in (spec, *filter(None, map(services.config.targets.get, spec.members))):
+        for option, (template, quote) in compile_templates(receiver, services.environment.compile_template).items():
+            if template.constant is None:
+                with suppress(KeyError):  # the target has got this placeholder later
+                    text = redactor.redact_text(fill_template(template, quote, planned))
+                    lines.append(f"{option} = {one_line(text, MAX_ADDRESS_CHARS)}")
     return lines + warn_of_uncorrected(values)
 
 

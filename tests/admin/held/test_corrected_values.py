@@ -7,6 +7,8 @@ from contextlib import asynccontextmanager
 
 import pytest
 from support import held_items
+from support.small_configs import registry
+from support.soap_lab import WSDL
 
 from esb import Rejected
 from esb.admin.control_bus import create_control_bus
@@ -57,20 +59,21 @@ class Job:
 
 @asynccontextmanager
 async def open_job(target=URL, steps=JSON, body=ORDER, more=""):
+    keys = 'keys.no = "{body.?no}"' if body == ORDER else ""
     text = f"""esb = 2
 defaults.owner = "a"
 {more}
 [route.r]
 from.memory = "r"
-keys.no = "{{body.?no}}"
+{keys}
 do = [{steps}]
 to = ["erp"]
 [target.erp]
 {target}
 """
-    async with open_harness(text.replace('keys.no = "{body.?no}"', "") if body != ORDER else text) as bus:
+    async with open_harness(text, files={"lab.wsdl": WSDL, "login": "secret"}) as bus:
         job = Job(bus)
-        job.erp.answer(Rejected("unknown"), "ok")
+        bus.targets["a" if "any_of" in target else "erp"].answer(Rejected("unknown"), "ok")
         await job.send(body)
         yield job
 
@@ -151,3 +154,44 @@ async def test_newer_values_are_guarded_by_the_corrected_key(newer, is_sent):
         assert await job.order_key() == "=n-2"
         await job.release()
         assert (b'{"no": "N-2", "qty": 1}' in job.erp.bodies) == is_sent
+
+
+PASSWORD = '\npassword = "secret:login"'
+AWS = '\nregion = "eu-central-1"\naccess_key = "secret:login"\nsecret_key = "secret:login"'
+NAME = '\nname = "{body.no}"'
+ADDRESSED = {
+    "amqp": 'amqp = "amqps://example.org"\nexchange = "e"\nrouting_key = "{body.no}"',
+    "any_of": 'any_of = ["a", "b"]\n[target.b]\nmemory = "b"\n[target.a]\n' + URL,
+    "eventbridge": 'eventbridge = "default"\nsource = "shop"\ndetail_type = "{body.no}"' + AWS,
+    "file": 'file = "out"' + NAME,
+    "ftp": 'ftp = "ftps://esb@example.org/out"' + NAME + PASSWORD,
+    "http": URL,
+    "kafka": 'kafka = "example.org:9092"\ntopic = "orders"\nkey = "{body.no}"',
+    "mqtt": 'mqtt = "mqtts://example.org"\ntopic = "orders/{body.no}"',
+    "run": 'run = ["/bin/echo", "{body.no}"]',
+    "s3": 's3 = "s3://shop/out"' + NAME + AWS,
+    "sftp": f'sftp = "sftp://esb@example.org/out"\nhost_key = "SHA256:{"A" * 43}"' + NAME + PASSWORD,
+    "smb": 'smb = "smb://example.org/edi/out"\nuser = "esb"' + NAME + PASSWORD,
+    "smtp": 'smtp = "smtp://example.org:587"\nfrom = "a@example.org"\nto = "{body.no}@example.org"\nsubject = "Order"',
+    "soap": 'soap = "lab.wsdl"\noperation = "Upload"\nheaders.X-No = "{body.no}"',
+    "sqs": 'sqs = "orders.fifo"\ngroup = "{body.no}"' + AWS,
+    "stomp": 'stomp = "stomps://example.org:61614"\nqueue = "orders.{body.no}"',
+}
+UNADDRESSED = {"as2", "memory", "mllp", "reconcile", "serial", "sql", "tcp"}
+"""These targets have no placeholders: they read all their values from the body when they send it."""
+ONLY_ASKED = {"counter", "ldap", "read_file"}
+"""A failed request holds its message, whose steps run again after a correction."""
+
+
+@pytest.mark.quick
+def test_each_shipped_target_has_its_row():
+    assert set(registry().names("target")) == {*ADDRESSED, *UNADDRESSED, *ONLY_ASKED}
+
+
+@pytest.mark.parametrize("target", ADDRESSED.values(), ids=ADDRESSED)
+@pytest.mark.soak(ci_step=4)
+async def test_the_placeholders_of_each_target_follow_a_correction(target):
+    async with open_job(target, more='secrets.login = "file:login"') as job:
+        await job.correct()
+        [line] = (await job.show())["address"]
+        assert "N-2" in line
