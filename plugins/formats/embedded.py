@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from functools import lru_cache
 from typing import Any
 
-from esb import Codec, Encoding, MessageError, hook, refuse_misread_numbers
+from esb import Codec, Encoding, MessageError, encode_limited, hook, refuse_misread_numbers
 
 
 @lru_cache(1)
@@ -51,7 +51,7 @@ class ToJson:
 
     def __call__(self, value: Any) -> str:
         refuse_misread_numbers(value, "toJson(x): x")
-        return _json_codec().encode(value, None).decode()
+        return encode_limited(_json_codec(), value).decode()
 
 
 class ParseXml:
@@ -75,7 +75,7 @@ class ToXml:
 
     def __call__(self, tree: Any) -> str:
         refuse_misread_numbers(tree, "toXml(x): x")
-        return _xml_codec().encode(tree, None).decode().removesuffix("\n")
+        return encode_limited(_xml_codec(), tree).decode().removesuffix("\n")
 
 
 @hook

@@ -38,8 +38,10 @@ from esb import (
     Template,
     Text,
     element_text,
+    encode_limited,
     hook,
     refuse_misread_numbers,
+    write_limit,
 )
 
 SOURCE_KEY: Final = "event"
@@ -106,7 +108,7 @@ class WriteEvent:
             return message.body, message.media_type
         if message.codec is None:
             refuse_misread_numbers(message.body)
-            return self._json.encode(message.body), self._json.media_type
+            return encode_limited(self._json, message.body, limit=write_limit(message.raw)), self._json.media_type
         declared = ContentType.parse(message.media_type)
         own = ContentType.parse(message.codec.media_type)
         if declared.format != own.format:  # clients often send JSON with the media type of a form

@@ -21,8 +21,10 @@ from esb import (
     StepEffect,
     Template,
     Text,
+    encode_limited,
     hook,
     refuse_misread_numbers,
+    write_limit,
 )
 
 
@@ -86,7 +88,8 @@ class ReplyStep:
                 text = f"reply: U+{ord(value[error.start]):04X} is not in {media.encoding or 'utf-8'}"
                 raise MessageError(text, code="M225", place="reply") from None
         refuse_misread_numbers(value, "reply")
-        return message.with_(body=self._json.encode(value, None), media_type=self._json.media_type)
+        body = encode_limited(self._json, value, limit=write_limit(message.raw))
+        return message.with_(body=body, media_type=self._json.media_type)
 
 
 def _media_type_of(body: bytes, message: Message) -> str:

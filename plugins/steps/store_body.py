@@ -21,8 +21,10 @@ from esb import (
     StepEffect,
     Template,
     Text,
+    encode_limited,
     hook,
     tree_for,
+    write_limit,
 )
 
 REFERENCE_FIELD = "stored_body"
@@ -70,8 +72,8 @@ def _encoded_body(message: Message) -> bytes:
         return message.raw
     if message.codec is None:
         raise MessageError("a mapped body has no format. Add a write before this", code="M221", place="store_body_over")
-    data: bytes = message.codec.encode(tree_for(message.codec, message.untyped_body()), message.memory)
-    return data
+    tree = tree_for(message.codec, message.untyped_body())
+    return encode_limited(message.codec, tree, message.memory, write_limit(message.raw))
 
 
 class FetchOptions(Struct, frozen=True, forbid_unknown_fields=True):

@@ -258,6 +258,7 @@ TRIALS = {
     "template.encoding": Trial('template = "text", text = "ä"«¦, encoding = "iso-8859-1"»', "out: ä"),
     "use": Trial('use = «"a"¦"b"»', '"y":1'),
     "write": Trial('write = «"json"¦"form"»', "n=1"),
+    "write.max_size": Trial('write = "json"«¦, max_size = "2B"»', "is quarantined"),
     "write.omit_empty": Trial('write = "json"«¦, omit_empty = true»', "5]}"),
     "write.text_columns": Trial(
         'write = "csv", delimiter = ";", decimal = ","«¦, text_columns = ["v"]»',

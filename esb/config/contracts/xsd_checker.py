@@ -17,6 +17,7 @@ from esb.config.contracts.other_versions import features_of_xsd_1_1
 from esb.config.contracts.xsd_files import WsdlFiles, XsdFiles
 from esb.errors import DecodeError, MessageError, OptionError, Problem, build_problem
 from esb.expressions.cell_forms import advise_conversion
+from esb.message.bodies.written_size import encode_limited, write_limit
 from esb.message.message import Message
 from esb.message.shapes.shape import Shape
 from esb.message.trees.tree_rules import TREE_RULES
@@ -135,8 +136,7 @@ def xml_bytes(message: Message, language: str = "an XML Schema") -> bytes:
         raise MessageError(f"{language} needs XML, but the body is {origin}. {hint}", code="M233", place="body")
     if not message.changed:
         return message.raw
-    written: bytes = message.codec.encode(message.untyped_body(), message.memory)
-    return written
+    return encode_limited(message.codec, message.untyped_body(), message.memory, write_limit(message.raw))
 
 
 def parse_xml(data: bytes) -> etree._Element:

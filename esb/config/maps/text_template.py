@@ -15,7 +15,7 @@ from esb.config.lint.values.doubled_braces import find_doubled_placeholders
 from esb.config.map_fields import item_variables
 from esb.config.maps.scopes import EachList, program_in
 from esb.config.sections.expressions import MESSAGE_VARIABLES
-from esb.errors import ExpressionError, MessageError, OptionError, Problem, build_problem
+from esb.errors import ExpressionError, OptionError, Problem, build_problem
 from esb.expressions import Environment, ExpressionProblems, ExpressionProgram
 from esb.expressions.body_reads import BODY, ReadCollector, Variables
 from esb.expressions.checks.double_escapes import double_escapes
@@ -23,12 +23,12 @@ from esb.expressions.escaping import placeholder_text
 from esb.expressions.selectors import EVERY
 from esb.expressions.syntax.lexer import tokenize
 from esb.expressions.tree_access import unwrap_optional
+from esb.message.bodies.written_size import refuse_large_body
 from esb.message.message import Message
 from esb.message.values.written_values import refuse_misread_numbers
 from esb.plugin.compiled import TextFormat, ValueWriter
 
 MAX_TEMPLATE_CHARACTERS: Final = 1_000_000
-MAX_TEXT_CHARACTERS: Final = 64_000_000
 MAX_DEPTH: Final = 20
 
 _BRACE: Final = re.compile(r"\{\{|\}\}|[{}]")
@@ -257,9 +257,5 @@ def _joined(texts: Iterator[str], separator: str) -> str:
     for text in texts:
         parts.append(text)
         size += len(text)
-        if size > MAX_TEXT_CHARACTERS:
-            raise MessageError(
-                f"the template makes over {MAX_TEXT_CHARACTERS} characters. Split the message before this step",
-                code="M215",
-            )
+        refuse_large_body(size)
     return separator.join(parts)

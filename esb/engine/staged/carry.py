@@ -23,6 +23,7 @@ from esb.engine.routing.xml_copies import list_possible_losses
 from esb.errors import MessageError
 from esb.expressions.body_paths import body_paths
 from esb.expressions.body_reads import Keys
+from esb.message.bodies.written_size import encode_limited
 from esb.message.guesses import WORK, call_with
 from esb.message.lookup_log import LookupTimes, join_times
 from esb.message.message import BadPart, Message, Part
@@ -226,7 +227,8 @@ class Carry:
             types = encode_types(values, marks_of(self._message))
             losses = list_possible_losses(self._message, values, list(chain(*self._documents.values())))
             lookups = join_times(self._lookups.values())
-            return Carried(dict(values), self._json.encode(values), types=types, xml_losses=losses, lookups=lookups)
+            data = encode_limited(self._json, values)
+            return Carried(dict(values), data, types=types, xml_losses=losses, lookups=lookups)
         except MessageError as error:
             return Carried(error=error)
 

@@ -24,6 +24,7 @@ from esb.engine.store.records import file_name
 from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import DecodeError, MessageError
 from esb.message.bodies.content_type import ContentType, with_charset
+from esb.message.bodies.written_size import encode_limited, refuse_large_tree, write_limit
 from esb.message.message import BadPart, Message, Part
 from esb.message.time_limit import suppress_bad_data
 from esb.message.trees.absent_list import check_absent_list
@@ -148,6 +149,7 @@ class SplitBody:
             items = self.split.items(before.body, before.format)
             if (written := self._parts_with_bytes(before, items)) is not None:
                 return written
+        refuse_large_tree(self._json, items, write_limit(before.raw))
         self.raw_json = True
         self.message = _without_charset(self.message)
         self.shares_origin = before.origin is not None and before.origin.annotate is not None
@@ -158,7 +160,8 @@ class SplitBody:
 
     def _parts_of_bytes(self, before: Message) -> Iterator[Part | BadPart]:
         """Encodes the body with its codec, and lets the codec read the parts from those bytes."""
-        data = before.codec.encode(tree_for(before.codec, before.untyped_body()), before.memory)
+        tree = tree_for(before.codec, before.untyped_body())
+        data = encode_limited(before.codec, tree, before.memory, write_limit(before.raw))
         parts = before.codec.parts([data], self.split.path)
         return typed_parts(self._closed_at_end(parts), self.part_types())
 

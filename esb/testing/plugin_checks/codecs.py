@@ -16,6 +16,7 @@ from esb.message.masking.encodings import count_equal
 from esb.message.message import Part
 from esb.plugin.codecs import Codec
 from esb.plugin.component import RESERVED_KEYS
+from esb.plugin.members import CodecMembers
 from esb.testing.plugin_checks.contents import try_bytes_behind_the_end
 from esb.testing.plugin_checks.examples import Example
 from esb.testing.plugin_checks.findings import NotTried, Stuck, Violation
@@ -54,6 +55,20 @@ async def check_codec(trial: ComponentTrial) -> None:
         try_bytes_behind_the_end(trial, codec)
     with report.rule("any tree is written, or raises EncodeError"):
         await _try_odd_trees(trial, codec)
+    with report.rule("it declares the names that it repeats"), _no_error(trial):
+        _try_repeated_names(codec)
+
+
+def _try_repeated_names(codec: Codec) -> None:
+    """Checks that `written_size` declares the names by which a small tree can become a huge body."""
+    name = "n" * 40
+    declared = CodecMembers.of(codec).written_size.names
+    trees = {"items": {"rows": {name: ["x"] * 5}}, "fields": {"rows": [{name: "x"}] * 5}}
+    for needed, tree in trees.items():
+        with suppress(EncodeError):
+            if codec.encode(tree).count(name.encode()) >= 5 and declared not in (needed, "items"):
+                hint = f'Give the codec written_size = WrittenSize(names="{needed}"), so that esb can limit its results'
+                raise Violation(f"it writes a name again for each row. {hint}")
 
 
 async def _try_odd_trees(trial: ComponentTrial, codec: Codec) -> None:

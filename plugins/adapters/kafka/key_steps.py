@@ -9,7 +9,18 @@ from typing import Any
 from esb_plugins.adapters.kafka.records import BINARY, KEY, key_bytes, to_text
 from msgspec import Struct
 
-from esb import Codec, Component, Context, Expression, Message, MessageError, Program, StepEffect, tree_for
+from esb import (
+    Codec,
+    Component,
+    Context,
+    Expression,
+    Message,
+    MessageError,
+    Program,
+    StepEffect,
+    encode_limited,
+    tree_for,
+)
 
 
 class ReadKeyOptions(Struct, frozen=True, forbid_unknown_fields=True):
@@ -51,7 +62,7 @@ class WriteKey:
     def apply(self, message: Message) -> Sequence[Message]:
         fields = tree_for(self._codec, self._value.evaluate(message))
         try:
-            key = "" if fields is None else to_text(self._codec.encode(fields, None)) or BINARY
+            key = "" if fields is None else to_text(encode_limited(self._codec, fields)) or BINARY
         except MessageError as error:
             raise _about_the_key("write_key", error) from error
         return (message.with_(source={"tombstone": False, **message.source, "key": key, "key_fields": fields}),)

@@ -24,6 +24,7 @@ from esb import (
     LineEncoding,
     OptionError,
     Part,
+    WrittenSize,
     file_of,
     refuse_other_format,
     rows_of,
@@ -68,6 +69,8 @@ class CopybookCodec:
         self._sizes = {level.size for level in levels.items}
         self._size = max(self._sizes)
         self._has_variable_length = len(self._sizes) > 1 or any(level.has_variable_length for level in levels.items)
+        is_padded = not any(level.has_variable_length for level in levels.items)
+        self.written_size = WrittenSize(row_bytes=min(self._sizes) if is_padded else 0)
         self._line_end = "\n".encode(options.encoding)
         self._end_mark = "\x1a".encode(options.encoding)
         self._line_ends = line_end_pattern(options.encoding)

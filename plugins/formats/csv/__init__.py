@@ -56,6 +56,7 @@ from esb import (
     Size,
     Trait,
     TreeRules,
+    WrittenSize,
     hook,
     rows_of,
     with_charset,
@@ -168,6 +169,7 @@ class CsvCodec:
         self.whole = self._has_totals or bool(options.foot)
         self.encoding: str = encoding
         self.columns = tuple(options.columns)
+        self.written_size = WrittenSize(row_bytes=len(self.columns))
         self.decimal_mark = options.decimal or ("" if delimiter == "," else "?")
         self.dialect = dialect
         self.media_type = with_charset("text/csv; header=present" if options.header == "once" else "text/csv", encoding)

@@ -38,6 +38,7 @@ from esb import (
     Reach,
     Sample,
     Size,
+    WrittenSize,
     hook,
     rows_of,
     with_charset,
@@ -82,6 +83,7 @@ class FixedCodec:
             name: replace(record, begins=self._form.to_units(record.begins)) for name, record in records.items()
         }
         self._width = None if options.lines else max(record.width for record in records.values())
+        self.written_size = WrittenSize(row_bytes=min(record.width for record in records.values()))
         self.encoding: str = options.encoding
         self.media_type = with_charset("text/plain", self.encoding)
 

@@ -23,6 +23,7 @@ from esb import (
     Sample,
     Size,
     TreeRules,
+    WrittenSize,
     hook,
     with_charset,
 )
@@ -46,6 +47,7 @@ class FormCodec:
     """Reads and writes the fields of an HTML form, URL-encoded or multipart."""
 
     wants_types = True
+    written_size = WrittenSize(names="items")
 
     def __init__(self, options: Options) -> None:
         self._options = options

@@ -48,6 +48,7 @@ from esb import (
     Sample,
     Size,
     TreeRules,
+    WrittenSize,
     as_declared,
     file_of,
     hook,
@@ -141,6 +142,7 @@ class JsonCodec:
     """Reads and writes JSON."""
 
     wants_types = True
+    written_size = WrittenSize(names="fields")
 
     def __init__(self, options: Options) -> None:
         self._options = options

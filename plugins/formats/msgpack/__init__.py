@@ -31,6 +31,7 @@ from esb import (
     Reach,
     Sample,
     Size,
+    WrittenSize,
     file_of,
     hook,
     spell_moment,
@@ -59,6 +60,7 @@ class MsgpackCodec:
     """Reads and writes MessagePack."""
 
     wants_types = True
+    written_size = WrittenSize(names="fields")
     media_type = "application/msgpack"
 
     def __init__(self, options: Options) -> None:

@@ -24,6 +24,7 @@ from esb import (
     Reach,
     Sample,
     Size,
+    WrittenSize,
     file_of,
     hook,
     spell_tree,
@@ -51,6 +52,7 @@ class YamlCodec:
     """Reads and writes YAML."""
 
     wants_types = True
+    written_size = WrittenSize(names="fields")
     media_type = "application/yaml"
 
     def __init__(self, options: Options, is_text: Callable[[list[str]], bool] | None = None) -> None:

@@ -8,7 +8,7 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
-from esb import Codec, Optional, ValueWriter, element_text
+from esb import Codec, Optional, ValueWriter, element_text, encode_limited
 
 _NOT_IN_XML: Final = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ufffe\uffff]")
 _XML_SPACES: Final = str.maketrans({"\r": "&#13;", "\n": "&#10;", "\t": "&#9;"})
@@ -129,7 +129,7 @@ class Json:
         return self._whole_value
 
     def _whole_value(self, value: Any, as_text: Callable[[], str]) -> str:
-        return self._codec.encode(element_text(_unwrapped(value)), None).decode().strip()
+        return encode_limited(self._codec, element_text(_unwrapped(value))).decode().strip()
 
 
 class Hl7:
