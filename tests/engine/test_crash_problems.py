@@ -12,8 +12,9 @@ import aiohttp
 import pytest
 from support.bus_process import BusProcess, typed
 from support.faulty_bus import comes_to, ended
-from support.poison import CONFIG, PLUGIN, prepared
+from support.poison import CONFIG, DEADLY, PLUGIN, prepared
 from support.ports import free_port
+from support.waiting import until
 
 from esb.clock import VirtualClock
 from esb.engine.ingress.route_load import RouteLoad
@@ -92,6 +93,25 @@ async def test_changing_messages_that_crash_the_process_pause_only_their_route_r
         assert await post(port, "good") == 202
         assert await is_green(tmp_path)
     assert "Segmentation fault" in running_bus.log.read_text()
+
+
+@pytest.mark.slow
+async def test_a_target_that_crashes_with_each_message_is_paused_and_its_route_goes_on_r15(tmp_path: Path) -> None:
+    running_bus = prepared(tmp_path)
+    (tmp_path / "plugins" / "fatal.py").write_text(DEADLY.replace("os._exit(137)", FAULT).replace("0.2", "0"))
+    deadly = CONFIG.replace('file = "out"\nname = "{message.id}.txt"', 'deadly = "x"\nconcurrency = 1')
+    running_bus.table.write_text(deadly.replace('do = [{ fatal = "x" }]', ""))
+    for name in "abcd":
+        (tmp_path / "drop" / f"{name}.txt").write_text(f"fatal {name}")
+    for _ in range(7):  # two deliveries are parked after three crashes each
+        running_bus.start()
+        await ended(running_bus)
+    (tmp_path / "drop" / "e.txt").write_text("good")
+    async with running_bus.running():
+        await until(lambda: not (tmp_path / "drop" / "e.txt").exists(), "the route goes on")
+        problems = await read_problems(running_bus)
+        assert any("different messages of this target" in problem["reason"] for problem in problems)
+        assert "crash.dropped" in [problem["component"] for problem in problems]
 
 
 ORDERS_MARK = mark_route("orders")

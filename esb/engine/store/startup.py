@@ -174,7 +174,7 @@ def _save_end(transaction: Transaction, journal: InflightJournal) -> None:
     ]
     routes = {int(one.name) for one in in_steps if one.blamed or journal.has_fault}
     if has_other_fault:
-        routes = {mark_route(route) for _, _, route, _ in deliveries} or {NO_ROUTE}
+        routes = {mark_route(str(route)) for _, _, route, _ in deliveries} or {NO_ROUTE}
     crash_history.save_end(transaction, suspects=[*in_steps, *targets], routes=routes)
 
 
