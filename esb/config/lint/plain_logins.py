@@ -93,8 +93,11 @@ def list_links(config: Config, registry: Registry, context_of: ContextOf) -> Ite
     for spec in list_components(config, registry):
         yield from links_of(config, spec, context_of)
     for place, remote in list_section_remotes(config):
+        section = written_keys(config, place[:-1])
+        if place == _BROKER:  # the command line may have replaced it
+            section = {**section, "broker": config.bus.broker}
         if remote.host:  # the driver of a lookup takes a local socket otherwise
-            yield Link(place, written_keys(config, place[:-1]), remote)
+            yield Link(place, section, remote)
 
 
 def find_plain_logins(config: Config, registry: Registry, context_of: ContextOf) -> list[Problem]:
@@ -125,7 +128,7 @@ def _sends_login(config: Config, link: Link) -> bool:
 def _section_sends_login(config: Config, link: Link) -> bool:
     """Whether a section of the bus logs in. A provider of logins always counts: whoever poses as it can forge them."""
     if link.place == _BROKER:
-        return config.bus.broker_password is not None
+        return config.bus.broker_password is not None or "@" in config.bus.broker
     if link.place[0] == "auth":
         return True
     if link.place[0] == "lookup":

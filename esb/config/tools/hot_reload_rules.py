@@ -17,7 +17,7 @@ from esb.config.tools.addresses import describe_environment_move
 from esb.errors import Problem
 from esb.expressions.library.encoding_functions import SIGNING_PREFIX
 
-NO_RESTART: Final = ("start", "canary", "page_url", "drafts_allow", "typed_times", "homes", "planners")
+NO_RESTART: Final = ("start", "canary", "page_url", "drafts_allow", "typed_times", "homes", "planners", "broker_tls")
 """Keys of `[bus]` that can change without a restart: the next start, canary trial, draft or command uses them."""
 
 _SERVER_FROM_VARIABLE: Final = re.compile(r"://(?:[^/?{]|\{[^}]*\})*\{[^}]*\bvar\b")

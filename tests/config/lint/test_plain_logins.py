@@ -220,7 +220,9 @@ async def test_the_broker_of_a_cluster_is_asked_for_also_if_the_command_line_nam
     assert list_answers(finding) == ["amqps://", "broker_tls = false"]
     assert await asked(tmp_path, f'{bus}broker = "{plain}"\nbroker_tls = false') == []
     assert await asked(tmp_path, f'{bus}broker = "amqps://HOST"') == []
-    assert len(await asked_of(with_broker(plain, configure(tmp_path, bus)))) == 1
+    for address, text in ((plain, bus), (f"amqp://esb:word@{OTHER}", "")):
+        [finding] = await asked_of(with_broker(address, configure(tmp_path, text)))
+        assert list_answers(finding) == ["amqps://", "broker_tls = false"]
 
 
 @pytest.mark.parametrize("name", ["target http", "oauth2", "webhook", "tracing"])
