@@ -71,7 +71,8 @@ def list_fragments() -> Iterator[str]:
     yield f"{FOLDER}do = [{as_json[0]}]\n{CONDITIONS}{folders('erp', 'export')}"
     for (line,) in list_rows("Sources"):
         if line.startswith("{"):
-            yield f'[route.a]\nfrom = {line}\nto = ["out"]\n{folders("out")}'
+            each_run = "safe_to_repeat = true\n" * ("poll" in line and "state" not in line)
+            yield f'[route.a]\nfrom = {line}\nto = ["out"]\n{folders("out")}{each_run}'
         else:
             steps = f"do = [{as_json[0]}, {reply[0]}]\n" * ("route:" in line)
             yield f'[route.price]\nfrom = {{ http = "POST /a", {line} }}\n{steps}to = ["erp"]\n[target.erp]\n{api}'

@@ -22,7 +22,7 @@ from esb.config.toml.diagnostics import Diagnostics
 from esb.errors import format_answers
 
 _KEY_OF_ROW: Final = ('once = "{body.id}"', "to the split, with the field that identifies a row")
-_KEY_OF_ITEM: Final = ('once = "{body.id}"', "to the route, with the field that identifies an item")
+_KEY_OF_ITEM: Final = ('once = "{body.id}"', "to the route, with an item's ID; once_for says how long it is known")
 _DAILY_LIST: Final = ('once_for = "12h"', "to the route, if each day's list may repeat rows on purpose")
 _KEY_OF_FILE: Final = ('once = "{source.?sha256.orValue(message.id)}"', "to the route, to stop an identical file")
 _ON_PURPOSE: Final = ("safe_to_repeat = true", "to the target, if it should get all items in each run")

@@ -18,7 +18,7 @@ _CALL: Final = re.compile(
     r"(?:GET|POST) +(https?://[^/?#{}\s]+(?:[^\t\n\r{]|\{[^{}]*\}|\{(?![^{}]*\}))*)", re.IGNORECASE
 )
 _USES_WINDOW: Final = re.compile(r"(?<![\w./])period\.(?:start|end)\b(?!=[^=])")
-_USES_STATE: Final = re.compile(r"(?<![\w./])state[.\[]")
+_USES_STATE: Final = re.compile(r"(?<![\w./])state\b(?!=[^=])")
 _USES_ITEM: Final = re.compile(r"""(?<![\w."'])item\b""")
 
 
