@@ -11,7 +11,7 @@ def soap(content: str, namespace: str = "http://schemas.xmlsoap.org/soap/envelop
     return f'<s:Envelope xmlns:s="{namespace}"><s:Header><Id>1</Id></s:Header><s:Body>{content}</s:Body></s:Envelope>'
 
 
-TRACE = "line 1, in create " * 1000
+TRACE = "line 1, in create " * 5000
 REFUSALS = {
     "only an error": '{"errors": ["unknown"]}',
     "error and message": '{"error": "invalid", "message": "unknown", "field": "customer"}',

@@ -16,8 +16,10 @@ import msgspec
 ReadsField = Callable[[str], bool]
 """Returns whether the reader of a response looks at the field of this name."""
 
-MAX_REPORT_BYTES: Final = 1_000_000
+MAX_REPORT_BYTES: Final = 64_000
 """A larger response is a result. It is not parsed, because that would hold up the event loop."""
+MAX_PROTOCOL_ERROR_BYTES: Final = 1_000_000
+"""The limit for the error of a standard, which may come with a stack trace or with a part of the result."""
 _MAX_XML_DEPTH: Final = 8
 _MAX_FIELDS: Final = 100
 """An object with more fields has data as its names."""
@@ -187,7 +189,9 @@ def _means_failure(name: str, value: Any) -> bool:
 
 def _parse(body: bytes) -> Any:
     """Returns the tree of a body in JSON or XML, or None."""
-    if len(body) > MAX_REPORT_BYTES:
+    if len(body) > MAX_PROTOCOL_ERROR_BYTES:
+        return None
+    if len(body) > MAX_REPORT_BYTES and b'"error' not in body and b"Fault>" not in body:
         return None
     content = body.removeprefix(BOM_UTF8).lstrip()
     if content.startswith(b"<"):
