@@ -1,7 +1,10 @@
-"""Writes the table of docs/reference/adapters/README.md from `esb plugin check`: `make docs-adapters`."""
+"""Writes the tables of docs/reference/adapters/README.md, from declarations and `esb plugin check`.
+
+`make docs-adapters` runs it."""
 
 from __future__ import annotations
 
+from support.adapter_promises import TABLE, format_tables
 from support.paths import ROOT
 
 from esb.plugin.registry import load_plugins
@@ -62,7 +65,8 @@ def row(name: str) -> str:
 
 def main() -> None:
     rows = [row(name) for name in sorted(KNOWN)]
-    PAGE.write_text(PAGE.read_text().partition(HEAD)[0] + HEAD + "".join(rows))
+    text = TABLE.sub(format_tables(), PAGE.read_text())
+    PAGE.write_text(text.partition(HEAD)[0] + HEAD + "".join(rows))
 
 
 if __name__ == "__main__":
