@@ -218,7 +218,7 @@ def _find_zone(job: Job) -> str:
     """Returns the configuration's time zone, even if its main file is not written yet."""
     file = Path(job.main_file)
     if file.is_file() and file.stat().st_size:
-        return read_time_zone(file)
+        return read_time_zone(file) or "UTC"
     return str(syntax.parse(job.texts[file.name], file.name).get("bus", {}).get("time_zone", "UTC"))
 
 
