@@ -22,7 +22,7 @@ from esb.config.specs.access import AuthSpec, GroupSpec, UserSpec
 from esb.config.specs.bus import BusSettings, Listener
 from esb.config.specs.checks import ProbeSpec, TestSpec, Waiver
 from esb.config.specs.components import ComponentSpec, ConnectionSpec, Place, SourceSpec
-from esb.config.specs.routes import ClassRetention, Defaults, RouteSpec, RowSpec, TemplateSpec, TopicSpec
+from esb.config.specs.routes import ClassRetention, Defaults, RouteSpec, RowSpec, TargetOrder, TemplateSpec, TopicSpec
 from esb.config.specs.targets import TargetSpec
 from esb.config.tables.database_lookup import DatabaseLookup
 from esb.config.tables.decision import Decision
@@ -33,7 +33,7 @@ from esb.message.source_names import source_name
 
 _BOUND_FIELDS = (
     "names", "unbound", "routes", "targets", "defaults", "alerts", "probes", "lending_targets", "routes_without_cookie",
-    "routes_without_body", "stopped_routes", "absent_targets", "class_limits", "named_columns",
+    "routes_without_body", "stopped_routes", "absent_targets", "class_limits", "named_columns", "target_orders",
 )  # fmt: skip
 
 
@@ -85,6 +85,8 @@ class Config(Struct, frozen=True, kw_only=True, dict=True):
     """The routes for which nothing reads the header `Cookie`."""
     routes_without_body: frozenset[str] = frozenset()
     """The routes that only messages without a body enter."""
+    target_orders: Mapping[str, TargetOrder] = {}
+    """By route: the order of its targets, where that covers messages which have not reached them yet."""
     stopped_routes: Mapping[str, str] = {}
     """The routes that this machine cannot run (a plugin was left out, a package is missing), with the reasons."""
     absent_targets: Mapping[str, str] = {}

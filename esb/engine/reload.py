@@ -343,3 +343,7 @@ async def _stop_lanes(bus: Bus, left: Leftovers) -> None:
         await bus.park_orphans()
     except EsbError as error:
         log.warning("deliveries to removed targets could not be moved or parked: %s. esb tries again", describe(error))
+    try:
+        await bus.skip_stuck_messages()
+    except EsbError as error:
+        log.warning("messages that wait for a held one stay blocked until the next start: %s", describe(error))

@@ -284,7 +284,8 @@ def explain_turn(accepted: float, holder: str, unfinished: MessageRow) -> WaitRe
     """Explains why a message waits behind the earlier message `holder`. `unfinished` is that message, or one that was
     made of it."""
     state = unfinished.state if unfinished.uid == holder else f"its message {unfinished.uid} is {unfinished.state}"
-    why = f"waiting for message {holder} ({state}), with the same key in the order_by of the route"
+    is_list = Stage.parse(unfinished.stage).kind == "split"
+    why = f"waiting for message {holder} ({state}), {'which is being split' if is_list else 'with the same order key'}"
     command = f"esb messages show {unfinished.uid}"
     advice = "shows what it waits for" if unfinished.state == "open" else "shows how to release or discard it"
     return WaitReason(why, accepted, None, f"{command} {advice}", command)

@@ -19,6 +19,7 @@ from esb.engine.store.journeys import (
     read_attempts,
 )
 from esb.engine.store.outbox import ordering, turns
+from esb.engine.store.outbox.facts import TURN_PREFIX
 from esb.engine.store.parts.registry import rows_of
 from esb.engine.store.sqlite.selects import select_value
 
@@ -84,8 +85,8 @@ def count_in_turn(db: sqlite3.Connection) -> list[tuple[str, int]]:
 
 
 def holder_of_turn(db: sqlite3.Connection, message: int) -> tuple[str, MessageRow] | None:
-    """Finds the earlier message with the same `order_by` key that this one waits for. Returns its ID, and the message
-    that is not finished: the same, or one that was made of it.
+    """Finds the earlier message with the same `order_by` key, or the earlier list, that this one waits for. Returns its
+    ID, and the message that is not finished: the same, or one that was made of it.
     """
     line = db.execute("SELECT line, key FROM turn WHERE message = ?", (message,)).fetchone()
     if line is None:
@@ -94,6 +95,8 @@ def holder_of_turn(db: sqlite3.Connection, message: int) -> tuple[str, MessageRo
     if first is None:
         return None
     row = first.row
+    if first.stage.startswith(TURN_PREFIX):
+        row = turns.find_earlier_list(db, line[0], row) or row
     busy = turns.find_busy(db, row, first.mode) or row
     holder, unfinished = (db.execute(f"{MESSAGE} WHERE m.id = ?", (number,)).fetchone() for number in (row, busy))
     return None if holder is None else (message_row(holder).uid, message_row(unfinished))

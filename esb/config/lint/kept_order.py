@@ -16,6 +16,7 @@ from esb.config.sections.part_keys import find_split, has_order
 from esb.config.sections.stateful import runs_from_store
 from esb.config.specs.components import StepSpec
 from esb.config.specs.routes import AwaitedWork, RouteSpec
+from esb.config.specs.targets import TargetSpec
 from esb.config.ways import steps_of
 from esb.groups import group_pairs
 from esb.plugin.option_types import Template
@@ -101,10 +102,16 @@ def _find_awaited(gaps: Sequence[OrderGap]) -> AwaitedWork:
     return "keyed" if any(gap.is_shared for gap in gaps) else "plan"
 
 
+def as_route_key(key: str, targets: Sequence[TargetSpec]) -> str:
+    """Returns the template by which a route computes the order key of these targets."""
+    if any(callable(target.overwrites) for target in targets):  # such a target also takes a list of rows
+        return _PLACEHOLDER.sub(r'{type(body) == map ? default(\1, "") : "list"}', key)
+    return key
+
+
 def _with_order(config: Config, route: RouteSpec, key: str, gaps: Sequence[OrderGap]) -> RouteSpec:
     """Returns the route with this order key. A stuck message is skipped if its targets skip one too."""
-    if any(callable(gap.target.overwrites) for gap in gaps):  # such a target also takes a list of rows
-        key = _PLACEHOLDER.sub(r'{type(body) == map ? default(\1, "") : "list"}', key)
+    key = as_route_key(key, [gap.target for gap in gaps])
     route = replace(route, has_kept_order=True, order_awaits=_find_awaited(gaps))
     is_written = "when_stuck" in written_keys(config, route.place)
     if not is_written and all(gap.target.when_stuck == "skip" for gap in gaps):

@@ -11,20 +11,24 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.config.model import Config
+from esb.config.route_graph import RouteGraph
 from esb.config.sections.overwrites import MESSAGE_ID, find_overwritten, key_values, place_of
 from esb.config.sections.part_keys import has_order
 from esb.config.sections.stateful import joins_parts
 from esb.config.specs.components import Place, SourceSpec, StepSpec
-from esb.config.specs.routes import RouteSpec
+from esb.config.specs.routes import RouteSpec, TopicSpec
 from esb.config.specs.targets import TargetSpec
 from esb.config.ways import ways_aside, with_inner_steps
 from esb.groups import group_pairs
-from esb.message.topic_names import topic_matches
+from esb.message.topic_names import TOPIC_PREFIX, topic_matches
 from esb.plugin.remote_steps import requested_route
 
 _FIELD: Final = re.compile(r"""(?<![\w.])(body|header|local|parent|part|raw|xpath)\b(?:\.\??|\[["'])?([\w-]*)""")
 _OVERTAKES: Final = "a later message can overtake one that waits"
-_SAME_FIELDS: Final = ("same", "read", "written", "parts")
+_SAME_FIELDS: Final = ("same", "read", "written", "parts", "inner")
+
+Visit = tuple[str, str, bool, bool]
+"""A route that `_ways` has followed, with the `guard` of its path, and whether that has no wait and has been sorted."""
 
 
 class OrderedPath(Struct, frozen=True):
@@ -41,8 +45,13 @@ class OrderedPath(Struct, frozen=True):
     """It is a request or a copy, for which only the order of its target counts."""
 
     def after(self, steps: Sequence[StepSpec]) -> OrderedPath:
-        waits = (step for step in steps if step.callees or step.effect.after_commit)
-        return replace(self, steps=(*self.steps, *steps), wait=self.wait or next(waits, None))
+        wait = self.wait
+        for step in steps:
+            if sorts_messages(step):  # it makes the order anew
+                wait = None
+            elif step.callees or step.effect.after_commit:
+                wait = wait or step
+        return replace(self, steps=(*self.steps, *steps), wait=wait)
 
 
 class OrderGap(Struct, frozen=True):
@@ -77,7 +86,7 @@ def find_gaps(config: Config) -> list[OrderGap]:
 
 def _gaps_of(config: Config, route: RouteSpec) -> Iterator[OrderGap]:
     """Yields the ways on which a target may get the messages of this route in another order than was asked for."""
-    ways = group_pairs(_ways(config, route, OrderedPath(), set()))
+    ways = group_pairs(list_ways(config, route))
     asked_keys = set(filter(None, (_asked_order(config, source) for source in route.sources)))
     asked = "all" if len(asked_keys) > 1 else next(iter(asked_keys), None)
     targets = config.find_targets(ways)
@@ -112,7 +121,7 @@ def _gaps_behind_sorting(config: Config, route: RouteSpec) -> Iterator[OrderGap]
         return
     sorter = steps[0]
     rest = replace(route, do=steps[1:], is_unordered=False)
-    ways = group_pairs(_ways(config, rest, OrderedPath(), set()))
+    ways = group_pairs(_ways_through_topics(config, rest))
     for target in config.find_targets(ways):
         if target.keeps_order or target.is_unordered or "ordered" in target.traits:
             continue
@@ -123,6 +132,19 @@ def _gaps_behind_sorting(config: Config, route: RouteSpec) -> Iterator[OrderGap]
         for way in ways[target.name]:
             if not (way.guard or way.is_aside):
                 yield OrderGap(route.name, target, way, None, fault, target.place, is_sorted=True)
+
+
+def _ways_through_topics(config: Config, start: RouteSpec) -> Iterator[tuple[str, OrderedPath]]:
+    """Yields the ways of a route, and of the subscribers of those topics that have no `partition_by`."""
+    graph = RouteGraph(config.routes)
+    routes = [start]
+    for route in routes:
+        for name, way in list_ways(config, route):
+            yield name, way
+            topic = name.removeprefix(TOPIC_PREFIX)
+            if topic != name and not way.guard and config.topics.get(topic, TopicSpec()).partition_by is None:
+                known = {one.name for one in routes}
+                routes += [config.routes[other] for other in graph.subscribers(topic) if other not in known]
 
 
 def _is_beside_order(target: TargetSpec, targets: Sequence[TargetSpec]) -> bool:
@@ -152,7 +174,7 @@ def _gaps_of_shared_places(config: Config, starts: Sequence[RouteSpec]) -> Itera
     shared = [names for names in places.values() if len(names) > 1]
     if not shared:
         return
-    all_ways = [(route.name, *found) for route in starts for found in _ways(config, route, OrderedPath(), set())]
+    all_ways = [(route.name, *found) for route in starts for found in list_ways(config, route)]
     for names in shared:
         ways = [(route, name, way) for route, name, way in all_ways if name in names]
         used = [name for name in names if any(name == other for _, other, _ in ways)]
@@ -169,7 +191,7 @@ def _gaps_of_shared_places(config: Config, starts: Sequence[RouteSpec]) -> Itera
             yield OrderGap(route, target, way, key, fault, config.targets[used[1]].place, is_shared=True)
 
 
-def _target_key(target: TargetSpec) -> str | None:
+def target_key(target: TargetSpec) -> str | None:
     """Returns the template of the key by which a target orders its deliveries: its `order_by`, the fields that choose
     its row, or the placeholders of the address that it overwrites.
     """
@@ -208,9 +230,12 @@ def source_key(source: SourceSpec) -> str | None:
     return None if found is None else "{" + found[0].replace("?", "") + "}"
 
 
-def _ways(
-    config: Config, route: RouteSpec, way: OrderedPath, seen: set[tuple[str, str, bool]]
-) -> Iterator[tuple[str, OrderedPath]]:
+def list_ways(config: Config, route: RouteSpec) -> Iterator[tuple[str, OrderedPath]]:
+    """Yields each recipient that the messages of a route reach, also through other routes, with the path to it."""
+    return _ways(config, route, OrderedPath(), set())
+
+
+def _ways(config: Config, route: RouteSpec, way: OrderedPath, seen: set[Visit]) -> Iterator[tuple[str, OrderedPath]]:
     """Yields each target that a route's messages reach, also through other routes, with the path to it.
 
     A route is followed once for each ordered route that protects the path (`guard`), both with and without an earlier
@@ -218,7 +243,7 @@ def _ways(
     """
     if not way.guard and way.wait is None and (has_order(route) or route.is_unordered):
         way = replace(way, guard=route.name)
-    if (mark := (route.name, way.guard, way.wait is None)) in seen:
+    if (mark := (route.name, way.guard, way.wait is None, any(map(sorts_messages, way.steps)))) in seen:
         return
     seen.add(mark)
     at_entry = way
@@ -233,9 +258,7 @@ def _ways(
         yield aside.to.name, replace(at_entry.after(aside.before), is_aside=True)
 
 
-def _ways_to(
-    config: Config, name: str, way: OrderedPath, seen: set[tuple[str, str, bool]]
-) -> Iterator[tuple[str, OrderedPath]]:
+def _ways_to(config: Config, name: str, way: OrderedPath, seen: set[Visit]) -> Iterator[tuple[str, OrderedPath]]:
     route = requested_route(name)
     if route is None:
         yield name, way
@@ -257,16 +280,21 @@ def _key_at_arrival(target: TargetSpec, way: OrderedPath) -> str | None:
     """Returns the target's order key if the route could use it too, because no step changes its fields after the
     arrival or the split. Otherwise returns None.
     """
-    key = None if way.is_aside else _target_key(target)
-    fields = set(_FIELD.findall(key or ""))
-    if any(root not in ("body", "header") for root, _ in fields):
-        return None
-    steps = list(dropwhile(lambda step: step.effect.is_leading, with_inner_steps([*way.steps, *target.do])))
-    edits = [edit for step in steps for path in step.effect.edits for edit in _FIELD.findall(path)]
+    key = None if way.is_aside else target_key(target)
+    return key if key is not None and is_unchanged(key, [*way.steps, *target.do]) else None
+
+
+def is_unchanged(key: str, steps: Sequence[StepSpec]) -> bool:
+    """Whether a key has the same value after these steps as when the message was read or split."""
+    fields = set(_FIELD.findall(key))
+    if any(root not in ("body", "header", "parent") for root, _ in fields):
+        return False
+    later = list(dropwhile(lambda step: step.effect.is_leading, with_inner_steps(steps)))
+    edits = [edit for step in later for path in step.effect.edits for edit in _FIELD.findall(path)]
     if any(
         root == edited and (name == field or "" in (name, field)) for root, name in fields for edited, field in edits
     ):
-        return None
-    formats = {step.main_value for step in way.steps if step.effect.body == "read"}
-    is_reshaped = len(formats) > 1 or any(step.effect.body not in _SAME_FIELDS for step in steps)
-    return None if is_reshaped and any(root == "body" for root, _ in fields) else key
+        return False
+    formats = {step.main_value for step in steps if step.effect.body == "read"}
+    is_reshaped = len(formats) > 1 or any(step.effect.body not in _SAME_FIELDS for step in later)
+    return not (is_reshaped and any(root == "body" for root, _ in fields))

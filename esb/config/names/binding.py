@@ -15,7 +15,7 @@ from esb.config.policies.alerts import Alert
 from esb.config.sections.tests import KEYS_BY_TARGET
 from esb.config.specs.checks import ProbeSpec
 from esb.config.specs.components import ComponentSpec, ReplySpec, SourceSpec, StepSpec
-from esb.config.specs.routes import CaseSpec, RecipientSpec, RouteSpec
+from esb.config.specs.routes import CaseSpec, RecipientSpec, RouteSpec, TargetOrder
 from esb.config.specs.targets import TargetSpec
 from esb.message.part_names import Names, PartKind
 
@@ -53,6 +53,7 @@ class _Binder:
             lending_targets=frozenset(map(self._target, config.lending_targets)),
             routes_without_cookie=frozenset(map(self._route, config.routes_without_cookie)),
             routes_without_body=frozenset(map(self._route, config.routes_without_body)),
+            target_orders={self._route(name): self._bind_order(order) for name, order in config.target_orders.items()},
             stopped_routes=self._bind_keys("route", config.stopped_routes),
             absent_targets=self._bind_keys("target", config.absent_targets),
             protected_paths=self._bind_keys("route", config.protected_paths),
@@ -81,6 +82,14 @@ class _Binder:
             cases=tuple(map(self._bind_case, route.cases)),
             to=tuple(map(self._bind_recipient, route.to)),
             dead_copy_routes=tuple(map(self._route, route.dead_copy_routes)),
+        )
+
+    def _bind_order(self, order: TargetOrder) -> TargetOrder:
+        return replace(
+            order,
+            targets=tuple(map(self._target, order.targets)),
+            blocking=tuple(map(self._target, order.blocking)),
+            group=tuple(map(self._target, order.group)),
         )
 
     def _bind_source(self, source: SourceSpec, route: str) -> SourceSpec:

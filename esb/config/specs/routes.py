@@ -19,6 +19,22 @@ AwaitedWork = Literal["all", "keyed", "plan"]
 """What the next message of a route's order key waits for: all deliveries, those with an order key, or only the plan."""
 
 
+class TargetOrder(Struct, frozen=True, kw_only=True):
+    """The order of a route's targets, as far as it covers the messages that have not reached them yet."""
+
+    targets: tuple[str, ...]
+    """The ordered targets of the route, also behind other routes."""
+    blocking: tuple[str, ...]
+    """Those of them at which a held message blocks its key."""
+    group: tuple[str, ...]
+    """These targets, and those of all routes that share one of them. They have one line of waiting messages."""
+    is_direct: bool
+    """No later route sends to the group. Otherwise this route has a line of its own, or a message could wait for the
+    one that has handed it over."""
+    key: Template | None
+    """The key of a message as it was read, if it has its fields by then."""
+
+
 class RecipientChoice(Struct, frozen=True, kw_only=True):
     """`{ from = "{CEL}", allow = [...] }` in a `to`: the message itself selects its recipients among the allowed
     ones. With `slip` in place of `from` it visits them one after the other. `selector` gives their names."""

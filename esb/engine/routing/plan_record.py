@@ -19,6 +19,7 @@ from esb.engine.routing.plan_context import DecisionEncoder, PlanContext
 from esb.engine.routing.planning_outcome import PlanningOutcome
 from esb.engine.routing.reply_correlation import refusal_answer
 from esb.engine.routing.step_runner import PlanEnded, StepRunner
+from esb.engine.routing.target_turns import TargetTurns
 from esb.engine.store.outbox.rows import HELD_STATES
 from esb.engine.store.records import (
     MessageOrigin,
@@ -27,7 +28,7 @@ from esb.engine.store.records import (
 )
 from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import Invalid
-from esb.message.message import Message
+from esb.message.message import Message, MessageScope
 
 
 class Unplanned(Struct):
@@ -65,10 +66,19 @@ class Unplanned(Struct):
     """The row of a message that continues behind a step with requests, with all its answers."""
 
 
+def _as_arrived(pending: Unplanned) -> Message:
+    """Returns a held message as it was read, with the source fields that its steps have decoded since."""
+    if not pending.messages:
+        return pending.context.failed_message or pending.message
+    return pending.message.with_(source=pending.messages[0].source)
+
+
 class PlanRecorder:
     """Builds the records that the store keeps for the planned messages of one route."""
 
-    def __init__(self, route: CompiledRoute, steps: StepRunner, copies: CopyPlanner) -> None:
+    def __init__(
+        self, route: CompiledRoute, steps: StepRunner, copies: CopyPlanner, scope: Callable[[Message], MessageScope]
+    ) -> None:
         self._route = route
         self._spec = route.spec
         self._steps = steps
@@ -77,6 +87,8 @@ class PlanRecorder:
         has_responses = any(to.response is not None for to in route.spec.recipients)
         stores_bodies = any(step.members.stores_bodies for step in all_steps(route))
         self._must_store = has_responses or stores_bodies or has_order(route.spec)
+        order = route.target_order
+        self._target_turns = None if order is None else TargetTurns(route, order, scope)
 
     def record(self, pending: Unplanned, outcome: PlanningOutcome, stage: str = "") -> NewMessage:
         """Builds the record of a message, with its deliveries and all messages that were made of it.
@@ -113,6 +125,11 @@ class PlanRecorder:
             new = replace(
                 new, reason=reason, cause=outcome.cause, made_messages=made_messages, stage=stage, keys=context.keys
             )
+        if self._target_turns is not None:
+            is_held = state in HELD_STATES
+            arrived = _as_arrived(pending) if is_held else message
+            turn = self._target_turns.find(arrived, pending.made, context, stage=stage, is_held=is_held)
+            new = replace(new, free_turn=turn)
         lifetime_s = self._spec.expires
         if lifetime_s is None and context.reply is None and not self._must_store:
             return new

@@ -13,7 +13,9 @@ from esb.engine.routing.message_keys import (
     fill_once,
     fill_part_key,
     fill_present_keys,
+    fill_present_order_key,
     fill_turn,
+    turn_of,
 )
 from esb.engine.routing.plan_context import PlanContext
 from esb.engine.routing.step_runner import StepRunner
@@ -60,6 +62,17 @@ class RouteKeys:
             context.decisions.keys_of_parts = tuple(name for name in self._may_be_of_parts if name not in context.keys)
         return once
 
+    def fill_failed(self, message: Message, context: PlanContext) -> None:
+        """Sets the business keys and the turn of a whole message whose first steps have failed, if it has them."""
+        route = self._route
+        if route.keys:
+            context.keys = fill_present_keys(route.keys, self._scope(message))
+        if route.order_by is None or context.turn is not None or PROBE_HEADER in context.headers:
+            return
+        key = fill_present_order_key(route.order_by, self._scope(message))
+        if key is not None:
+            context.turn = turn_of(route.shared_line or self._spec.name, key, self._spec)
+
     def fill_part(self, part: Message, fields: dict[str, Any], context: PlanContext) -> None:
         """Computes the business keys, the idempotency key and the `order_by` key of one part of a split message.
 
@@ -87,7 +100,7 @@ class RouteKeys:
         line = f"{self._spec.name} part"
         template = self._route.part_order_by
         if template is not None:
-            return self._fill_turn(line, template, part, context)
+            return self._fill_turn(self._route.shared_line or line, template, part, context)
         if self._route.order_by is None:
             return None
         parent_uid, _, _ = context.position
@@ -101,7 +114,7 @@ class RouteKeys:
         """
         route = self._route
         if route.order_by is not None:
-            return self._fill_turn(self._spec.name, route.order_by, message, context, hint=hint)
+            return self._fill_turn(route.shared_line or self._spec.name, route.order_by, message, context, hint=hint)
         waits_before_split = route.part_order_by is not None and route.stops[0] != route.split_index
         return Turn(f"{self._spec.name} split", key="", mode="split") if waits_before_split else None
 
@@ -121,5 +134,5 @@ class RouteKeys:
             raise
         if context.listener is not None:
             context.listener.on_turn(message, template.text, turn.key)
-        has_no_order = self._spec.has_kept_order and turn.key == template.without_values
+        has_no_order = self._spec.has_kept_order and template.has_no_values(turn.key)
         return None if has_no_order or PROBE_HEADER in context.headers else turn

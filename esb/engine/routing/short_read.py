@@ -81,7 +81,9 @@ class _PathCollector(StepReads):
 
     def add_route(self, route: CompiledRoute) -> None:
         """Adds the paths that a route uses behind its read."""
-        self._add_texts([route.once, route.order_by, *route.keys.values(), *route.router.programs])
+        self._add_texts(
+            [route.once, route.order_by, route.target_order_by, *route.keys.values(), *route.router.programs]
+        )
         is_mapped = self._add_steps(route.steps[1:], is_mapped=False)
         self._add_recipients(route.always, is_mapped=is_mapped)
         for case in route.cases:

@@ -17,6 +17,8 @@ from esb.engine.staged.stage_context import (
     StageContext,
     work_id,
 )
+from esb.engine.store.outbox import turns
+from esb.engine.store.outbox.rows import HELD_STATES
 from esb.engine.store.parts.row_keys import find_known
 from esb.engine.store.staged.part_keys import part_key_scope
 from esb.engine.store.staged.stages import StageProgress
@@ -70,11 +72,27 @@ class ChunkWriter:
         is_guarded = progress.corrected and not planner.route.row_targets.keys().isdisjoint(staged.list_guarded())
         if is_guarded or progress.shares_keys or self._has_older_nodes() or await staged.is_passed(progress.message):
             return range(len(progress.made))
+        waiting = range(await self._find_first_waiting(planner, progress), len(progress.made))
         if not (progress.has_part_keys and progress.made):
-            return ()
+            return waiting
         keys = list_part_keys(progress.made)
         scope = part_key_scope(progress.message.route, progress.message.caller)
-        return await self._context.store.write(lambda transaction: find_known(transaction.db, scope, keys))
+        known = await self._context.store.write(lambda transaction: find_known(transaction.db, scope, keys))
+        return {*known, *waiting}
+
+    async def _find_first_waiting(self, planner: Planner, progress: StageProgress) -> int:
+        """Returns the position from which the rows of a chunk wait for a held message, or else the size of the chunk.
+
+        A target that takes parts and has an `order_by` has one key for all rows.
+        """
+        order = planner.route.target_order
+        rows = progress.made
+        if order is None or planner.route.row_targets.keys().isdisjoint(order.blocking):
+            return len(rows)
+        if await self._context.store.read(turns.has_line, planner.route.shared_line or planner.spec.name):
+            return 0
+        plans = [row.plan for row in rows.rows] if isinstance(rows, PlannedRows) else rows
+        return next((at for at, plan in enumerate(plans) if plan.state in HELD_STATES), len(rows))
 
     async def commit_parts(self, planner: Planner, progress: StageProgress) -> None:
         """Commits a chunk of a split. Raises StoreError."""

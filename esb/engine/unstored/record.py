@@ -30,6 +30,7 @@ def _as_ended(message: UnstoredMessage, request: UnstoredRequest) -> NewMessage:
         made_messages=made + message.copies,
         answer=None,
         turn=None,
+        free_turn=None,
     )
 
 

@@ -275,3 +275,74 @@ def test_one_check_names_each_unordered_target_behind_a_resequencer() -> None:
 )
 def test_a_target_that_needs_no_order_of_its_own_behind_a_resequencer_is_right(text: str) -> None:
     assert about_order(text) == []
+
+
+MAPS = """[map.copied]
+id = 'string(body["Order No"]) + "-1"'
+[map.computed]
+id = 'body.a * 2'
+"""
+
+
+def traced_key(text: str) -> str | None:
+    return loaded(HEAD + TARGETS + MAPS + text).target_orders["r"].key
+
+
+@pytest.mark.parametrize(
+    ("steps", "key"),
+    [
+        ((), "{body.id}"),
+        ((NEW_KEY,), "{body.sku}"),
+        (('{ map = "copied" }', '{ write = "json" }'), '{string(body["Order No"]) + "-1"}'),
+    ],
+)
+def test_a_route_knows_the_key_of_a_held_message_through_steps_that_copy_it(steps: tuple[str, ...], key: str) -> None:
+    assert (about_order(MAPS + route(*steps)), traced_key(route(*steps))) == ([], key)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        route('{ map = "computed" }', '{ write = "json" }'),
+        route('{ set = { "body.id" = "body.sku" }, if = "has(body.sku)" }'),
+        route('{ log = "{body.id}" }', to='"shop", "other"')
+        + '[target.other]\nmemory = "o"\norder_by = "{body.sku}"\n',
+    ],
+    ids=["a calculation", "a condition", "two keys"],
+)
+def test_the_check_asks_where_a_held_message_has_no_key_and_each_answer_ends_it(text: str) -> None:
+    [line] = about_order(MAPS + text)
+    assert "a later message can overtake one that is held, in spite of the order of target shop" in line
+    for answer in (*re.findall(r'order_by = "[^"]+"', line), 'when_stuck = "skip"'):
+        assert about_order(MAPS + text.replace("[route.r]\n", f"[route.r]\n{answer}\n")) == []
+
+
+BY_STREAM = '{ resequence = "{body.n}", key = "{body.stream}" }'
+SUBSCRIBER = '[route.next]\nfrom = { topic = "t" }\nto = ["any"]\n'
+
+
+def test_the_key_of_a_resequencer_is_the_default_of_its_targets_and_topics() -> None:
+    text = route(BY_STREAM, to='"erp", "topic:t"') + SUBSCRIBER
+    config = loaded(HEAD + TARGETS + text)
+    assert about_order(text) == []
+    assert (config.targets["erp"].order_by, config.topics["t"].partition_by) == ("{body.stream}", "{body.stream}")
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        route(BY_STREAM, '{ remove = ["body.stream"] }', to='"any"'),
+        route(BY_STREAM, to='"any"') + '[route.other]\nfrom = { memory = "o" }\nto = ["any"]\n',
+        route(RESEQUENCE, to='"topic:t"') + SUBSCRIBER,
+    ],
+    ids=["the key is gone", "other messages", "one sequence through a topic"],
+)
+def test_the_check_asks_behind_a_resequencer_whose_key_is_not_known_at_the_target(text: str) -> None:
+    [line] = about_order(text)
+    assert 'the order that resequence makes ends at target "any"' in line
+    answered = '[target.one]\nmemory = "one"\norder_by = "all"\n' + text.replace('["any"]', '["one"]')
+    assert about_order(answered) == []
+
+
+def test_a_wait_before_a_resequencer_ends_no_order() -> None:
+    assert about_order(route(ENRICH, BY_STREAM, to='"any"')) == []

@@ -11,7 +11,7 @@ Read the way of a message in this order:
 The other modules have one topic each:
 
 - Repeats: `idempotency/`, `positions.py`.
-- Order: `ordering.py` at a target, `turns.py` on a route.
+- Order: `ordering.py` at a target, `turns.py` on a route, `free_turns.py` before a target.
 - Retries: `early_retries.py`, `delivery_batches.py`.
 - Counts: `accounting.py`, `unsaved_counts.py`, `repairs.py`.
 - The index of newest values: `record_keys.py`, `value_index.py`, `value_indexing.py`.

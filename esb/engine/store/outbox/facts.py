@@ -97,6 +97,25 @@ def may_have_asked(stage: str) -> bool:
     return Stage.parse(stage).kind == "remote" and stage != PLAN_IN_TURN
 
 
+_TARGET_LINE_PREFIX: Final = "target:"
+LISTS_SUFFIX: Final = " lists"
+
+
+def target_line(group: Iterable[str]) -> str:
+    """Returns the name of the line in which the messages of all routes wait before these ordered targets."""
+    return _TARGET_LINE_PREFIX + min(group)
+
+
+def is_target_line(line: str) -> bool:
+    """Whether a line of waiting messages is that of targets, and not that of one route."""
+    return line.startswith(_TARGET_LINE_PREFIX)
+
+
+def lists_line(line: str) -> str:
+    """Returns the name of the line of the messages that are being split for a line of targets. Its key is empty."""
+    return line + LISTS_SUFFIX
+
+
 _SLIP_PREFIX: Final = "slip:"
 
 

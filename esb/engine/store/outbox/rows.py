@@ -187,6 +187,17 @@ def prepare_acceptance(
     return pending_write
 
 
+def replace_rows(pending_write: PendingWrite, message: NewMessage, numbers: RowNumbers, now: float) -> None:
+    """Builds the rows of an incoming message again from another plan. The message keeps its row number."""
+    assert pending_write.acceptance is not None and pending_write.future is not None
+    numbered = msgspec.structs.replace(message, row=pending_write.messages[0][_ID])
+    acceptance = msgspec.structs.replace(pending_write.acceptance, message=numbered)
+    rebuilt = prepare_acceptance(acceptance, numbers, now, pending_write.future)
+    rebuilt.after = pending_write.after
+    for name in PendingWrite.__struct_fields__:
+        setattr(pending_write, name, getattr(rebuilt, name))
+
+
 def add_messages(
     pending_write: PendingWrite,
     messages: Sequence[NewMessage],
@@ -204,6 +215,8 @@ def add_messages(
         if message.turn is not None:
             pending_write.turns = _extended(pending_write.turns, [(row, message.turn)])
             message = message.before_turn()
+        elif message.free_turn is not None and (message.stage or message.state in HELD_STATES):
+            pending_write.turns = _extended(pending_write.turns, [(row, message.free_turn)])
         if message.kept is not None and message.stage:
             pending_write.kept = _extended(pending_write.kept, [(row, message.kept)])
         body_id = add_body(pending_write, message.body, numbers, sha256)

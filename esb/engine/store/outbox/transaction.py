@@ -76,6 +76,7 @@ class Transaction:
         "answered_messages",
         "begun_stages",
         "clock_unconfirmed",
+        "corrected",
         "crossed_targets",
         "db",
         "delayed_targets",
@@ -154,6 +155,8 @@ class Transaction:
         """Messages that join a line of their route, each by its row."""
         self.originals: list[tuple[int, Original]] = []
         """The rows of corrected messages, each with the original that it replaces."""
+        self.corrected: dict[str, int] = {}
+        """The rows of bad parts, by the uid of the part that corrects each."""
         self.advanced: list[int] = []
         """Messages that have come further, so that a turn may be over."""
         self.may_end_any_turn = False

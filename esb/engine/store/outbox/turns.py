@@ -3,22 +3,26 @@
 The others wait at the stage `turn:NEXT`, and have no deliveries yet. A turn ends when the message and all that was made
 of it have ended. The same transaction gives the next message its stage NEXT, or at once the deliveries of its kept
 plan.
+
+The routes before an ordered target share a line, which `free_turns.py` lets most messages pass. A message there also
+waits while an earlier list is being split, whose parts go before it.
 """
 
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
 import msgspec
 
 from esb.engine.store.encryption.sealing import index_of
-from esb.engine.store.outbox.facts import PLAN_IN_TURN, TURN_PREFIX
+from esb.engine.store.outbox.facts import IS_ASKING, LISTS_SUFFIX, PLAN_IN_TURN, TURN_PREFIX, is_target_line, lists_line
 from esb.engine.store.outbox.rows import AWAITS_PARTS, HELD_STATES
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import Turn
 from esb.engine.store.sqlite.selects import select_value
+from esb.engine.store.sqlite.uid_index import ROW_OF_UID
 
 SWEPT_LINES = 200
 """Lines that one round of the maintenance checks."""
@@ -59,6 +63,16 @@ LEFT JOIN message m ON m.id = head.message"""
 _EARLIER = """SELECT 1 FROM turn t CROSS JOIN message m ON m.id = t.message
 WHERE t.line = ? AND t.key = ? AND m.accepted_at <= ? LIMIT 1"""
 _BEGIN = f"UPDATE message SET stage = substr(stage, {len(TURN_PREFIX) + 1}) WHERE id = ?"
+_AGE = "coalesce(m.root, m.id)"
+_IN_LINE = "FROM turn t CROSS JOIN message m ON m.id = t.message WHERE t.line = ?"
+_FIRST_AGE = f"SELECT m.id, {_AGE} {_IN_LINE} AND t.key = ? ORDER BY t.seq LIMIT 1"
+_FIRST_LIST = f"SELECT m.id, {_AGE} {_IN_LINE} AND t.key = ? AND m.stage <> '' ORDER BY t.seq LIMIT 1"
+_RUNNING = f"SELECT m.uid {_IN_LINE} AND {IS_ASKING} AND {_AGE} < ? LIMIT 1"
+_NEWER = f"SELECT t.message, t.mode {_IN_LINE} AND t.key = ? AND {_AGE} > ? ORDER BY t.seq"
+_ORIGINAL_PLACE = """SELECT original.seq FROM turn original JOIN turn new USING (line, key)
+WHERE new.message = ? AND original.message = ? AND original.seq < new.seq"""
+_SKIP_STUCK = """UPDATE turn SET mode = replace(mode, 'block', 'skip') WHERE mode GLOB 'block*'
+AND (SELECT route FROM message WHERE id = turn.message) IN (SELECT value FROM json_each(?)) RETURNING message"""
 
 Line = tuple[str, str]
 """The name of a line, and a key."""
@@ -90,6 +104,7 @@ def advance(transaction: Transaction) -> None:
     lines: list[Line] = []
     if transaction.new_turns:
         lines = _join(db, transaction.new_turns)
+        _replace_originals(transaction)
     if transaction.may_end_any_turn:
         lines += db.execute("SELECT DISTINCT line, key FROM turn")
     elif transaction.advanced:
@@ -136,9 +151,41 @@ def _join(db: sqlite3.Connection, new_turns: Sequence[tuple[int, Turn]]) -> list
     in_a_line = {row for (row,) in db.execute(_IN_A_LINE, (rows,))}
     for row, turn in new_turns:
         if row in in_a_line:
-            lines += db.execute(_LEAVE_OTHER_LINE, (row, turn.line, index_of(db, turn.key)))
+            for left in db.execute(_LEAVE_OTHER_LINE, (row, turn.line, index_of(db, turn.key))).fetchall():
+                lines += [left, *_lines_behind(db, left)]
     db.executemany(_JOIN, [(turn.line, turn.key, turn.mode, row) for row, turn in new_turns])
+    for name, key, age in {(turn.line, turn.key, turn.age) for _, turn in new_turns if turn.age}:
+        _move_newer_back(db, (name, key), age)
     return lines
+
+
+def _move_newer_back(db: sqlite3.Connection, line: Line, age: int) -> None:
+    """Puts the messages that came after a list behind the parts of that list."""
+    name, key = line
+    newer = db.execute(_NEWER, (name, index_of(db, key), age)).fetchall()
+    db.executemany("DELETE FROM turn WHERE message = ?", [(row,) for row, _ in newer])
+    db.executemany(_JOIN, [(name, key, mode, row) for row, mode in newer])
+
+
+def _replace_originals(transaction: Transaction) -> None:
+    """Gives each corrected message the place of its held original, if they have the same key."""
+    db = transaction.db
+    pairs = [(row, original.row) for row, original in transaction.originals if not original.is_conflict]
+    pairs += [(select_value(db, f"SELECT {ROW_OF_UID}", (uid,)), row) for uid, row in transaction.corrected.items()]
+    for row, original in pairs:
+        place = select_value(db, _ORIGINAL_PLACE, (row, original))
+        if place is not None and not select_value(db, "SELECT stage FROM message WHERE id = ?", (original,)):
+            db.execute("UPDATE OR REPLACE turn SET seq = ? WHERE message = ?", (place, row))
+
+
+def _lines_behind(db: sqlite3.Connection, line: Line) -> list[Line]:
+    """Returns the lines that wait for the lists of this line. The result is empty for any other line."""
+    name, _ = line
+    if not (is_target_line(name) and name.endswith(LISTS_SUFFIX)):
+        return []
+    return db.execute(
+        "SELECT DISTINCT line, key FROM turn WHERE line = ?", (name.removesuffix(LISTS_SUFFIX),)
+    ).fetchall()
 
 
 def lines_of(db: sqlite3.Connection, rows: Sequence[int]) -> list[Line]:
@@ -163,16 +210,21 @@ def _advance_line(transaction: Transaction, line: Line, begun: dict[str, list[in
     while True:
         first = read_first(db, line)
         if first is None:
-            return
+            break
         if first.stage.startswith(TURN_PREFIX):
+            if find_earlier_list(db, line[0], first.row) is not None:
+                break
             db.execute(_BEGIN, (first.row,))
             next_stage = first.stage.removeprefix(TURN_PREFIX)
             begun.setdefault(next_stage, []).append(first.row)
             transaction.has_passed_turn |= has_ended
         if _keeps_turn(db, first):
-            return
+            break
         db.execute("DELETE FROM turn WHERE message = ?", (first.row,))
         has_ended = True
+    if has_ended:
+        for behind in _lines_behind(db, line):
+            _advance_line(transaction, behind, begun)
 
 
 def _keeps_turn(db: sqlite3.Connection, first: First) -> bool:
@@ -189,6 +241,54 @@ def read_first(db: sqlite3.Connection, line: Line) -> First | None:
     name, key = line
     cells = db.execute(_FIRST, (name, index_of(db, key))).fetchone()
     return None if cells is None else First(*cells)
+
+
+def has_line(db: sqlite3.Connection, name: str) -> bool:
+    """Whether a message with any key is in the line with this name."""
+    return db.execute("SELECT 1 FROM turn WHERE line = ? LIMIT 1", (name,)).fetchone() is not None
+
+
+def has_other_first(db: sqlite3.Connection, turn: Turn, own_row: int = 0) -> bool:
+    """Whether the line of this turn begins with a message that goes before the one in `own_row`, or a new one."""
+    first = db.execute(_FIRST_AGE, (turn.line, index_of(db, turn.key))).fetchone()
+    if first is None:
+        return False
+    row, age = first
+    return bool(row != own_row and (not turn.age or age <= turn.age))
+
+
+def read_age(db: sqlite3.Connection, row: int) -> int:
+    """Returns the age of a message: the row of the message with which it began."""
+    return int(select_value(db, f"SELECT {_AGE} FROM message m WHERE id = ?", (row,)))
+
+
+def read_first_list(db: sqlite3.Connection, name: str) -> tuple[int, int] | None:
+    """Returns the row and the age of the first list that is being split for the line with this name."""
+    if not is_target_line(name):
+        return None
+    first: tuple[int, int] | None = db.execute(_FIRST_LIST, (lists_line(name), index_of(db, ""))).fetchone()
+    return first
+
+
+def find_earlier_list(db: sqlite3.Connection, name: str, row: int) -> int | None:
+    """Returns the row of a list that came before this message of the line `name`, and is still being split."""
+    first = read_first_list(db, name)
+    if first is None:
+        return None
+    list_row, age = first
+    return list_row if age < read_age(db, row) else None
+
+
+def find_running_before(db: sqlite3.Connection, name: str, row: int) -> str | None:
+    """Returns the uid of a message in the line `name` that came before this list, and is being planned."""
+    uid: str | None = select_value(db, _RUNNING, (name, read_age(db, row)))
+    return uid
+
+
+def skip_stuck(transaction: Transaction, routes: Collection[str]) -> None:
+    """Lets the messages go on that wait for a held message of these routes."""
+    changed = transaction.db.execute(_SKIP_STUCK, (msgspec.json.encode(list(routes)),))
+    transaction.advanced += [row for (row,) in changed]
 
 
 def has_earlier(db: sqlite3.Connection, turn: Turn, accepted_at: float) -> bool:
