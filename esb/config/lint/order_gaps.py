@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from esb.config.model import Config
 from esb.config.route_graph import RouteGraph
 from esb.config.sections.overwrites import MESSAGE_ID, find_overwritten, key_values, place_of
-from esb.config.sections.part_keys import has_order
+from esb.config.sections.part_keys import find_split, has_order
 from esb.config.sections.stateful import joins_parts
 from esb.config.specs.components import Place, SourceSpec, StepSpec
 from esb.config.specs.routes import RouteSpec, TopicSpec
@@ -153,6 +153,19 @@ def _is_beside_order(target: TargetSpec, targets: Sequence[TargetSpec]) -> bool:
     That is so if the target only inserts rows, or if another target of the route needs the sequence.
     """
     return ("rows" in target.traits and "broker" not in target.traits) or any(other.keeps_order for other in targets)
+
+
+def find_mixed_rows(config: Config) -> Iterator[tuple[TargetSpec, RouteSpec, StepSpec]]:
+    """Yields each target that appends the rows of a route's split in the order of the responses to a later step."""
+    for route in filter(find_split, config.routes.values()):
+        for name, way in _ways(config, route, OrderedPath(), set()):
+            target = config.targets.get(name)
+            if target is None or not target.orders_rows or way.guard or way.is_aside:
+                continue
+            of_rows = list(dropwhile(lambda step: step.effect.body != "parts", way.steps))
+            wait = OrderedPath().after(of_rows[1:]).wait
+            if wait is not None and not any(step.component.stateful for step in of_rows):
+                yield target, route, wait
 
 
 def waits_for_nodes(config: Config, route: RouteSpec, targets: Iterable[str]) -> bool:

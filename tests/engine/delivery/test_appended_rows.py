@@ -10,8 +10,10 @@ from typing import Any
 import pytest
 from esb_plugins.adapters.file.appending import AppendingTarget
 from esb_plugins.adapters.file.journal import CONFIRMED
+from support.encryption import encrypting
 
-from esb.config.loader import load
+from esb import Reply
+from esb.config.loader import load, load_with_problems
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
@@ -101,8 +103,9 @@ async def test_a_refused_row_holds_up_no_later_row(tmp_path: Path, way: str) -> 
 
 
 @pytest.mark.slow
-async def test_single_rows_share_their_writes_also_after_a_pause(tmp_path: Path) -> None:
-    text = config_text("single rows", target='paused = "filling"')
+async def test_single_rows_share_their_writes_also_after_a_pause_and_in_an_encrypted_store(tmp_path: Path) -> None:
+    text = config_text("single rows", target='paused = "filling"').replace("[defaults]", "[bus]\n[defaults]")
+    text = encrypting(text, tmp_path)
     async with open_harness(text, folder=tmp_path, real=["ledger"]) as bus:
         await send_rows(bus, range(300))
         await bus.settled()
@@ -110,6 +113,22 @@ async def test_single_rows_share_their_writes_also_after_a_pause(tmp_path: Path)
         await bus.settled()
     assert numbers_in(tmp_path / "out" / "ledger.csv") == list(range(300))
     assert (tmp_path / "out" / ".esb-ledger.csv.journal").read_text().count(CONFIRMED) < 5
+
+
+@pytest.mark.slow
+async def test_rows_that_wait_for_responses_need_a_decision_and_can_keep_their_order(tmp_path: Path) -> None:
+    enrich = '{ enrich = "crm", with = "{body.shop}", into = "local.shop" }'
+    text = config_text().replace('"rows" }', f'"rows" }}, {enrich}') + '[target.crm]\nmemory = "crm"\nonly_reads = true'
+    in_order = text.replace('"rows"', '"rows", order_by = "all"')
+    in_any_order = text.replace("append =", 'order_by = "none"\nappend =')
+    for config, is_asked in ((text, True), (in_order, False), (in_any_order, False), (config_text(), False)):
+        _, problems = load_with_problems(write_config(tmp_path, config, {}), load_plugins(), {})
+        assert ("W784" in [problem.code for problem in problems]) == is_asked
+    async with open_harness(in_order, folder=tmp_path, real=["ledger"]) as bus:
+        bus.targets["crm"].answer("down", *[Reply(body=b"{}", media_type="application/json")] * 5)
+        await send_rows(bus, range(5))
+        await bus.advance(10)
+    assert numbers_in(tmp_path / "out" / "ledger.csv") == list(range(5))
 
 
 @pytest.mark.slow
