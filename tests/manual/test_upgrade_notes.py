@@ -46,7 +46,7 @@ def test_a_row_applies_if_each_word_of_its_condition_holds(condition, keys):
 
 @pytest.mark.parametrize(
     ("written_by", "store_format", "first"),
-    [("", 21, "From 0.4 to 0.5"), ("", 22, "From 0.5 to 0.6"), ("0.7.1rc2", 23, "From 0.7 to 0.8"), ("1.70.0", 24, "")],
+    [("", 21, "From 0.4 to 0.5"), ("", 22, "From 0.5 to 0.6"), ("0.7.1rc2", 23, "From 0.7 to 0.8"), ("2.70.0", 25, "")],
 )
 def test_the_notes_begin_with_the_version_of_the_store(written_by, store_format, first):
     notes = list_upgrade_notes(PAGE, loaded(CONFIG), find_store_version(written_by, store_format))
@@ -72,7 +72,7 @@ def test_only_a_split_into_a_table_hears_of_the_rows_that_a_crash_repeats():
 
 def test_everybody_is_sent_to_the_changelog_for_scripts_and_plugins():
     notes = list_upgrade_notes(PAGE, loaded(CONFIG), (1, 0))
-    [text] = [note["text"] for note in notes if not note["keys"]]
+    [text] = [note["text"] for note in notes if not note["keys"] and note["section"] == "From 1.0 to 2.0"]
     assert "CHANGELOG.md" in text
 
 
