@@ -18,6 +18,7 @@ to = ["q"]
 [target.q]
 amqp = "amqp://127.0.0.1/"
 routing_key = "q"
+safe_to_repeat = true
 """
 
 

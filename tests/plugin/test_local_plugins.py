@@ -259,7 +259,7 @@ def test_status_counts_connections_and_the_process_ends_in_spite_of_plugins_that
     files = {"fax.py": plugin("fax", deliver=stuck), "scale.py": plugin("scale", "source", deliver=stuck)}
     text = (
         '[target.t]\nfax = "x"\n'
-        + route(f'tcp = "127.0.0.1:{port}", frame = "lf"', "t")
+        + route(f'tcp = "127.0.0.1:{port}", frame = "lf", may_lose = true', "t")
         + route('scale = "x"', name="s")
     )
     bus = project(tmp_path, text, files)

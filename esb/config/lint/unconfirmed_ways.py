@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from esb.config.model import Config
-from esb.config.specs.components import ComponentSpec
+from esb.config.specs.components import ComponentSpec, SourceSpec
+from esb.config.specs.targets import TargetSpec
 from esb.config.toml.answers import offer_answers
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.config.toml.keys import struct_keys
@@ -22,7 +23,8 @@ def check_unconfirmed_ways(config: Config, diagnostics: Diagnostics) -> None:
     unanswered = [source for source in sources if source.reply.kind != "from"]
     only_lending = config.lending_targets - used_targets(config)
     targets = [target for target in config.targets.values() if target.name not in only_lending]
-    for spec in (*unanswered, *targets):
+    ways: list[SourceSpec | TargetSpec] = [*unanswered, *targets]
+    for spec in ways:
         if "unconfirmed" in spec.traits and not spec.may_lose:
             _report(spec, diagnostics)
 

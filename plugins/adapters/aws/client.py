@@ -1,7 +1,7 @@
 """A `Service` on aiobotocore. It takes nothing from the environment or from ~/.aws.
 
-The retries of the library are off. aiohttp itself repeats a GET, PUT or DELETE once when the connection is closed, but
-never a POST, which all requests to SQS and EventBridge are.
+The retries of the library are off. aiohttp itself repeats a GET or DELETE once when the connection is closed, but
+never a POST, which all requests to SQS and EventBridge are. `_without_second_put` keeps it from repeating an upload.
 """
 
 from __future__ import annotations
@@ -105,6 +105,7 @@ class Transport:
             data=io.BytesIO(body) if body and len(body) > MAX_WRITE_BYTES else body,
             proxy=self._proxy,
             allow_redirects=False,
+            middlewares=(_without_second_put,) if request.method == "PUT" else (),
         )
         headers = {name.decode("latin-1").lower(): text.decode(errors="replace") for name, text in response.raw_headers}
         if response.status in _REDIRECTS and "x-amz-bucket-region" not in headers:
@@ -119,6 +120,18 @@ class Transport:
         if response.status == 200 and is_receiving and lacks_messages(content or b""):
             raise Unavailable(f"the answer of {self._place} is no list of messages. Check endpoint and proxy")
         return answer
+
+
+async def _without_second_put(
+    request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType
+) -> aiohttp.ClientResponse:
+    """Gives a closed connection an error after which aiohttp does not send again, because `safe_to_repeat` decides."""
+    try:
+        return await send(request)
+    except aiohttp.ClientConnectorError:  # nothing was sent
+        raise
+    except (aiohttp.ClientOSError, aiohttp.ServerDisconnectedError) as error:
+        raise aiohttp.ClientConnectionError(str(error)) from error
 
 
 @asynccontextmanager

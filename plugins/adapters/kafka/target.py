@@ -52,7 +52,8 @@ TARGET = Component(
         body=b'{"id":"A-1"}',
         other=b'{"id":"A-2"}',
         media_type="application/json",
-        moves=("yes", "no", "later", "silence", "close", "late"),
+        # After "close" the producer sends again by itself. A real broker knows the sequence number, and stores it once.
+        moves=("yes", "no", "later", "silence", "late"),
         target_peer=target_peer,
     ),
     example='[target.events]\nkafka = "kafka.example.org:9092"\ntopic = "orders"\nkey = "{header[\'x-customer\']}"',

@@ -7,9 +7,7 @@ from typing import Any, Final, Literal
 
 from msgspec import Struct
 
-from esb import Duration, Frames, LengthPrefix, OptionError
-
-Trait = Literal["ordered", "line"]
+from esb import Duration, Frames, LengthPrefix, OptionError, Trait
 
 _CONTROL_NAMES: Final = (
     "NUL", "SOH", "STX", "ETX", "EOT", "ENQ", "ACK", "BEL", "BS", "HT", "LF", "VT", "FF", "CR", "SO", "SI",
@@ -67,6 +65,7 @@ def source_traits(options: Any) -> list[Trait]:
 
 
 def target_traits(options: Any) -> list[Trait]:
+    """The traits of a target. A response confirms its request."""
     return ["ordered"] if options.answer else ["ordered", *source_traits(options)]
 
 

@@ -11,7 +11,7 @@ LAB = '[target.lab]\nmllp = "127.0.0.1:9"\n'
 
 
 def about_order(text: str) -> list[str]:
-    return [line for line in lint_messages(HEAD + text) if "W302" not in line]
+    return [line for line in lint_messages(HEAD + text) if "W302" not in line and "W855" not in line]
 
 
 @pytest.mark.parametrize("kind", ['mllp = "127.0.0.1:9"', 'tcp = "127.0.0.1:9"', 'serial = "line"\nframe = "lf"'])

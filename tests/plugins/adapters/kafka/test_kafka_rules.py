@@ -67,7 +67,7 @@ def test_the_key_is_the_order_unless_the_target_names_another() -> None:
         'key = "{source.key}"\norder_by = "{source.partition}"\n': "{source.partition}",
     }
     assert {text: loaded(HEAD + OUT + text + ROUTE).targets["out"].order_by for text in orders} == orders
-    assert lint_messages(HEAD + OUT + 'key = "{source.key}"\n' + ROUTE) == []
+    assert lint_messages(HEAD + OUT + 'key = "{source.key}"\nsafe_to_repeat = true\n' + ROUTE) == []
 
 
 def test_an_error_about_the_default_order_says_how_to_end_it() -> None:
