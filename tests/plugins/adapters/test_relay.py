@@ -201,7 +201,7 @@ TARGETS = {
 
 
 def relay(folder, source, out, more="", route=""):
-    text = f'esb = 2\n[defaults]\nowner = "a@example.org"\n{target("out", out)}{more}\n'
+    text = f'esb = 2\n[defaults]\nowner = "a@example.org"\nsafe_to_repeat = true\n{target("out", out)}{more}\n'
     text += AwsServer.secrets(folder) if "secret:" in source + out else ""
     (folder / "routes.toml").write_text(f'{text}[route.in]\nfrom = {source}\n{route}\nto = "out"\n')
     return folder / "routes.toml", load_plugins()
