@@ -30,6 +30,10 @@ RULES: Final = {
     "a delivery without a due time is behind another, or calls a route": f"""SELECT id FROM delivery d
     WHERE state = 'due' AND due IS NULL AND (order_key IS NULL OR {IS_NO_SLIP}) AND NOT {_IS_BEHIND}
     AND NOT {_IS_BEHIND_CROSSING} AND target NOT GLOB '{ROUTE_PREFIX}*'""",
+    "a message that waits for its turn is behind another one, or behind a list": """SELECT uid FROM message m
+    WHERE stage GLOB 'turn:*' AND state = 'open' AND NOT EXISTS (SELECT 1 FROM turn own JOIN turn other
+    ON (other.line = own.line AND other.key = own.key AND other.seq < own.seq) OR other.line = own.line || ' lists'
+    WHERE own.message = m.id)""",
     "the backlog counts the waiting deliveries": f"""SELECT * FROM ({_WAITING} EXCEPT {_KEPT_WAITING})
     UNION ALL SELECT * FROM ({_KEPT_WAITING} EXCEPT {_WAITING})""",
 }

@@ -7,14 +7,14 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from esb.config.lint.order_gaps import is_unchanged
+from esb.config.lint.order_gaps import is_unchanged, reads_variables
 from esb.config.map_fields import Computed, Fixed
 from esb.config.model import Config
 from esb.config.specs.components import StepSpec
 
 _PLACEHOLDER: Final = re.compile(r"\{([^{}]+)\}")
-_FIELD: Final = r"""(?:body|header|source|parent)(?:\.\w+\b(?!\()|\[(?:\d+|"[^"{}]+")\])+"""
-_COPY: Final = re.compile(rf"""(?:{_FIELD}|"[^"{{}}]*"|\b(?:string|int|trim|upper|lower)\(|[\s+)])++""")
+_FIELD: Final = r"""(?:body|header|source|parent|local)(?:\.\w+\b(?!\()|\[(?:\d+|"[^"{}]+")\])+"""
+_COPY: Final = re.compile(rf"""(?:{_FIELD}|"[^"{{}}]*"|\b(?:string|int|decimal|trim|upper|lower)\(|[\s+)])++""")
 """An expression that only joins and converts fields and texts. It has no effect, and gives the same value each time."""
 
 
@@ -28,7 +28,7 @@ def trace_key(config: Config, key: str, steps: Sequence[StepSpec]) -> str | None
             return None
         if not is_unchanged(traced, [steps[at]]):
             traced = _trace_step(config, traced, steps[at])
-    return traced
+    return None if traced is None or reads_variables(traced) else traced
 
 
 def find_key_behind(config: Config, key: str, steps: Sequence[StepSpec]) -> str | None:

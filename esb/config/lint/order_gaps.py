@@ -294,13 +294,19 @@ def _key_at_arrival(target: TargetSpec, way: OrderedPath) -> str | None:
     arrival or the split. Otherwise returns None.
     """
     key = None if way.is_aside else target_key(target)
-    return key if key is not None and is_unchanged(key, [*way.steps, *target.do]) else None
+    is_known = key is not None and not reads_variables(key) and is_unchanged(key, [*way.steps, *target.do])
+    return key if is_known else None
+
+
+def reads_variables(key: str) -> bool:
+    """Whether a key needs a value in `local`, which only steps give."""
+    return any(root == "local" for root, _ in _FIELD.findall(key))
 
 
 def is_unchanged(key: str, steps: Sequence[StepSpec]) -> bool:
     """Whether a key has the same value after these steps as when the message was read or split."""
     fields = set(_FIELD.findall(key))
-    if any(root not in ("body", "header", "parent") for root, _ in fields):
+    if any(root not in ("body", "header", "parent", "local") for root, _ in fields):
         return False
     later = list(dropwhile(lambda step: step.effect.is_leading, with_inner_steps(steps)))
     edits = [edit for step in later for path in step.effect.edits for edit in _FIELD.findall(path)]

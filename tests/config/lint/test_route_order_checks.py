@@ -293,6 +293,7 @@ def traced_key(text: str) -> str | None:
     [
         ((), "{body.id}"),
         ((NEW_KEY,), "{body.sku}"),
+        (('{ set = { "local.n" = "body.no" } }', '{ set = { "body.id" = "local.n" } }'), "{body.no}"),
         (('{ map = "copied" }', '{ write = "json" }'), '{string(body["Order No"]) + "-1"}'),
     ],
 )

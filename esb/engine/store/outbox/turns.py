@@ -68,7 +68,8 @@ _IN_LINE = "FROM turn t CROSS JOIN message m ON m.id = t.message WHERE t.line = 
 _FIRST_AGE = f"SELECT m.id, {_AGE} {_IN_LINE} AND t.key = ? ORDER BY t.seq LIMIT 1"
 _FIRST_LIST = f"SELECT m.id, {_AGE} {_IN_LINE} AND t.key = ? AND m.stage <> '' ORDER BY t.seq LIMIT 1"
 _RUNNING = f"SELECT m.uid {_IN_LINE} AND {IS_ASKING} AND {_AGE} < ? LIMIT 1"
-_NEWER = f"SELECT t.message, t.mode {_IN_LINE} AND t.key = ? AND {_AGE} > ? ORDER BY t.seq"
+_LAST_OLDER = f"SELECT t.seq {_IN_LINE} AND t.key = ? AND {_AGE} <= ? AND t.seq <= ? ORDER BY t.seq DESC LIMIT 1"
+_NEWER = f"SELECT t.message, t.mode {_IN_LINE} AND t.key = ? AND {_AGE} > ? AND t.seq > ? ORDER BY t.seq"
 _ORIGINAL_PLACE = """SELECT original.seq FROM turn original JOIN turn new USING (line, key)
 WHERE new.message = ? AND original.message = ? AND original.seq < new.seq"""
 _SKIP_STUCK = """UPDATE turn SET mode = replace(mode, 'block', 'skip') WHERE mode GLOB 'block*'
@@ -153,16 +154,22 @@ def _join(db: sqlite3.Connection, new_turns: Sequence[tuple[int, Turn]]) -> list
         if row in in_a_line:
             for left in db.execute(_LEAVE_OTHER_LINE, (row, turn.line, index_of(db, turn.key))).fetchall():
                 lines += [left, *_lines_behind(db, left)]
+    former_end = select_value(db, "SELECT coalesce(max(seq), 0) FROM turn")
     db.executemany(_JOIN, [(turn.line, turn.key, turn.mode, row) for row, turn in new_turns])
     for name, key, age in {(turn.line, turn.key, turn.age) for _, turn in new_turns if turn.age}:
-        _move_newer_back(db, (name, key), age)
+        _move_newer_back(db, (name, key), age, former_end)
     return lines
 
 
-def _move_newer_back(db: sqlite3.Connection, line: Line, age: int) -> None:
-    """Puts the messages that came after a list behind the parts of that list."""
+def _move_newer_back(db: sqlite3.Connection, line: Line, age: int, former_end: int) -> None:
+    """Puts the messages that came after a list behind its parts, which have just joined behind the place `former_end`.
+
+    Only the end of the line is read, because it may have all rows of the list.
+    """
     name, key = line
-    newer = db.execute(_NEWER, (name, index_of(db, key), age)).fetchall()
+    parameters = (name, index_of(db, key), age)
+    last_older = select_value(db, _LAST_OLDER, (*parameters, former_end))
+    newer = db.execute(_NEWER, (*parameters, last_older or 0)).fetchall()
     db.executemany("DELETE FROM turn WHERE message = ?", [(row,) for row, _ in newer])
     db.executemany(_JOIN, [(name, key, mode, row) for row, mode in newer])
 
