@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support.encryption import encrypting
 from support.example_steps import example_step
 from support.ordered_routes import admin, check_ended
 from support.small_configs import find_problems, registry
@@ -23,6 +24,7 @@ from esb.admin.endpoints import list_endpoints
 from esb.config.loader import load
 from esb.config.sections.stateful import runs_from_store
 from esb.engine.store.outbox import turns
+from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 
 HEAD = """esb = 2
@@ -332,6 +334,33 @@ async def test_lists_that_are_being_split_and_single_prices_keep_their_order_r14
         assert sent(bus) == ["a1", "a2", "a3", "a4", "a5", "a6"]
         assert f"waiting for message {first.id} (open), which is being split" in reasons
         await check_store(bus)
+
+
+async def test_the_rows_of_a_list_wait_between_a_held_message_and_a_later_one_in_an_encrypted_store(
+    tmp_path: Path,
+) -> None:
+    text = encrypting(HEAD + route(SPLIT, WRITE, name="lists") + route(FAILS, WRITE), tmp_path)
+    async with open_harness(text, files=FILES, folder=tmp_path) as bus:
+        await send(bus, event("a1", "x"))
+        with slow_split(bus) as has_begun:
+            await bus.send("lists", json.dumps([event("a2"), event("b1"), event("a3")]))
+            await has_begun.wait()
+            for name in ("a4", "b2"):
+                await bus.send("r", json.dumps(event(name)))
+        await bus.settled()
+        assert sent(bus) == ["b1", "b2"]
+        await repair(bus, event("a1"))
+        assert sent(bus)[2:] == ["a1", "a2", "a3", "a4"]
+        await check_store(bus)
+
+
+async def test_a_large_message_waits_with_its_body() -> None:
+    async with open_harness(HEAD + route(FAILS, WRITE), files=FILES) as bus:
+        large = {**event("a2"), "text": "x" * 2 * MAX_INLINE_BYTES}
+        for body in (event("a1", "x"), large):
+            await send(bus, body)
+        await repair(bus, event("a1"))
+        assert list(map(json.loads, bus.targets["erp"].bodies)) == [event("a1"), large]
 
 
 async def read_reasons(bus: Harness) -> list[str]:

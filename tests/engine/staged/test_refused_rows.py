@@ -151,7 +151,7 @@ async def test_a_correction_waits_if_another_target_has_the_refused_row(tmp_path
     [
         ([UPSERT], True),
         ([UPSERT, SIZE], True),
-        ([(UPSERT[0], UPSERT[1] + '\norder_by = "all"')], True),
+        ([(UPSERT[0], UPSERT[1] + '\norder_by = "all"\nwhen_stuck = "skip"')], True),
         ([(UPSERT[0], STATEMENT.format("excluded.n"))], True),
         ([(UPSERT[0], STATEMENT.format("n + excluded.n"))], False),
         ([UPSERT, BOTH], False),

@@ -32,7 +32,7 @@ WAYS = {
     "rows": {"step": f'{{ split = "body.rows", {ONCE} }},', "keys": ""},
     "gather": {"step": '{ gather = "{body.id}", until = { count = "1", max_age = "1s" } },'},
     "resequence": {"step": '{ resequence = "{body.n}", gap = "1s" },'},
-    "order_by": {"keys": f'{ONCE}\norder_by = "{{body.id}}"'},
+    "order_by": {"keys": f'{ONCE}\norder_by = "{{body.id}}"\nwhen_stuck = "skip"'},
     "next route": {"to": "route:next"},
     "key of the next route": {"to": "route:next", "keys": "", "next_keys": ONCE},
 }
