@@ -152,7 +152,8 @@ def answer_keys(component: Component[Any]) -> frozenset[str]:
     Each component that may connect to a system takes `tls = false`, whichever options it has.
     """
     may_connect = component.calls is not None or not (component.trusted or component.kind in ("step", "codec"))
-    return frozenset({"tls"} if may_connect else ()) - _fields_taking_false(component.options)
+    options: type[msgspec.Struct] = component.options
+    return frozenset({"tls"} if may_connect else ()) - _fields_taking_false(options)
 
 
 def without_answers(component: Component[Any], values: Mapping[str, Any]) -> dict[str, Any]:
