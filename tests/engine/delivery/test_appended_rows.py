@@ -11,11 +11,11 @@ import pytest
 from esb_plugins.adapters.file.appending import AppendingTarget
 from esb_plugins.adapters.file.journal import CONFIRMED
 from support.encryption import encrypting
+from support.small_configs import registry
 
 from esb import Reply
 from esb.config.loader import load, load_with_problems
 from esb.engine.store.outbox.accounting import check_accounting_now
-from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 
 ROWS = 600
@@ -59,17 +59,21 @@ def block(file: Path) -> Path:
     return file
 
 
+def test_each_shipped_target_that_can_append_has_the_tests_of_this_file() -> None:
+    components = registry().components.items()
+    assert [name for (kind, name), found in components if kind == "target" and found.heads] == ["file"]
+
+
 @pytest.mark.slow
 @pytest.mark.soak(ci_step=1)
 @pytest.mark.parametrize("way", WAYS)
 async def test_rows_keep_their_order_through_an_outage_and_a_restart_r14(tmp_path: Path, way: str) -> None:
     file = block(tmp_path / "out" / "ledger.csv")
-    registry = load_plugins()
-    config = load(write_config(tmp_path, config_text(way), {}), registry)
-    async with open_config_harness(config, registry, tmp_path, real=["ledger"], keeps_all=False) as bus:
+    config = load(write_config(tmp_path, config_text(way), {}), registry())
+    async with open_config_harness(config, registry(), tmp_path, real=["ledger"], keeps_all=False) as bus:
         await send_rows(bus, range(600))
         await bus.advance(2)
-    async with open_config_harness(config, registry, tmp_path, real=["ledger"], clock=bus.clock) as bus:
+    async with open_config_harness(config, registry(), tmp_path, real=["ledger"], clock=bus.clock) as bus:
         await bus.advance(1)
         file.rmdir()
         await send_rows(bus, range(600, 620))
@@ -122,7 +126,7 @@ async def test_rows_that_wait_for_responses_need_a_decision_and_can_keep_their_o
     in_order = text.replace('"rows"', '"rows", order_by = "all"')
     in_any_order = text.replace("append =", 'order_by = "none"\nappend =')
     for config, is_asked in ((text, True), (in_order, False), (in_any_order, False), (config_text(), False)):
-        _, problems = load_with_problems(write_config(tmp_path, config, {}), load_plugins(), {})
+        _, problems = load_with_problems(write_config(tmp_path, config, {}), registry(), {})
         assert ("W784" in [problem.code for problem in problems]) == is_asked
     async with open_harness(in_order, folder=tmp_path, real=["ledger"]) as bus:
         bus.targets["crm"].answer("down", *[Reply(body=b"{}", media_type="application/json")] * 5)
