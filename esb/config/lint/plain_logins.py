@@ -83,7 +83,9 @@ def links_of(config: Config, spec: ComponentSpec, context_of: ContextOf) -> list
     component = spec.component
     section = written_keys(config, spec.place)
     remotes = remotes_of(spec, context_of)
-    if component.calls is None and not component.trusted and (url := _PLAIN_URL.fullmatch(str(spec.main_value))):
+    is_undeclared = component.calls is None and not component.trusted
+    url = _PLAIN_URL.fullmatch(str(spec.main_value)) if is_undeclared else None
+    if url:
         remotes = [Remote.of_url(f"{url[1]}://{url[2]}")]
     return [Link((*spec.place, remote.option or component.name), section, remote, spec) for remote in remotes]
 
