@@ -20,8 +20,10 @@ from support.table_bus import TableBus, open_table_bus
 from support.users import user_section
 
 from esb.admin.access import payload_audit
+from esb.admin.access.redactor import Redactor
 from esb.admin.control_bus import create_control_bus
 from esb.admin.endpoints import list_endpoints
+from esb.admin.held.addresses import describe_address
 from esb.admin.messages.message_view import show_message
 from esb.message.ids import UID_PATTERN
 
@@ -141,7 +143,7 @@ async def test_a_protected_key_is_in_no_page_or_log_of_a_viewer_and_only_its_who
     caplog.set_level(logging.INFO, "esb")
     async with rights_bus(tmp_path) as (bus, token):
         visits = (await read_json(bus, "vera", "/messages", route="visits"))["messages"]
-        await bus.change("insured.csv", key=PROTECTED, to="lab clinic")
+        await bus.change("insured.csv", key=PROTECTED, to="lab archive")
         dead = bus.harness.targets["archive"].received[0].id
         values = await prepare_values(bus, token) | {
             "id": [*(item["id"] for item in visits[:2]), dead], "ids": [[dead]], "kind": ["held"], "name": ["visits"],
@@ -155,6 +157,9 @@ async def test_a_protected_key_is_in_no_page_or_log_of_a_viewer_and_only_its_who
         by_once = (await read_json(bus, "vito", "/search", q=f"once={PROTECTED}/V-1"))["found"]
         by_key = (await read_json(bus, "vera", "/messages", key=PROTECTED))["messages"]
         [held] = (await read_json(bus, "vito", "/held/held/show", ids=dead))["letters"]
+        [preview] = (await read_json(bus, "vito", "/held/dead/preview", ids=dead))["deliveries"]
+        planned = {name: PROTECTED if "insured" in name else text for name, text in held["values"].items()}
+        printed = describe_address(bus.bus.services, "archive", planned, Redactor(bus.bus.config))
         explained = await read_json(bus, "vito", f"/explain/{visits[-1]['id']}")
         behind = await read_json(bus, "vito", "/waiting", target="clinic")
         control = create_control_bus(bus.bus)
@@ -162,6 +167,8 @@ async def test_a_protected_key_is_in_no_page_or_log_of_a_viewer_and_only_its_who
     assert [path for _, path, _ in leaks] == []
     for shown in (caplog.text, whole, by_once, behind, explained, held["reason"], held["values"]):
         assert PROTECTED not in str(shown), shown
+    for address in (held["address"], preview["address"], printed):
+        assert re.fullmatch(r"name = hidden:[0-9a-f]{8}-[\w-]+\.json", *address)
     assert explained["key"].startswith("hidden:")
     assert "cannot reach POST http://127.0.0.1:1/hidden:" in str(behind)
     assert re.fullmatch(r"hidden:[0-9a-f]{8}", visits[-1]["keys"]["insured"])
