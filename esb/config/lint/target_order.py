@@ -29,7 +29,7 @@ def with_target_orders(config: Config) -> Config:
     ways = _find_ways(config, ordered={name for name, route in config.routes.items() if has_order(route)})
     routes = config.routes
     orders = {}
-    for names, group in _list_groups(ways):
+    for names, group in _list_groups(ways, partners=config.rows):
         if _needs_order([routes[name] for name in names], config.find_targets(group), kept):
             for name in names:
                 orders[name] = _order_of(config, routes[name], ways[name], group)
@@ -109,12 +109,17 @@ def _makes_others(step: StepSpec) -> bool:
     return step.component.stateful or step.effect.body == "parts"
 
 
-def _list_groups(ways: Mapping[str, Sequence[Way]]) -> Iterator[tuple[list[str], tuple[str, ...]]]:
-    """Yields the routes that are connected by common ordered targets, with all these targets."""
-    routes_of = group_pairs((target.name, name) for name, found in ways.items() for target, _ in found)
+def _list_groups(
+    ways: Mapping[str, Sequence[Way]], partners: Container[str]
+) -> Iterator[tuple[list[str], tuple[str, ...]]]:
+    """Yields the routes that are connected by common ordered targets, with all these targets. The route of a partner
+    stays alone.
+    """
+    sharing = {name: found for name, found in ways.items() if name not in partners}
+    routes_of = group_pairs((target.name, name) for name, found in sharing.items() for target, _ in found)
 
     def neighbours(name: str) -> Iterator[str]:
-        return (other for target in {target.name for target, _ in ways[name]} for other in routes_of[target])
+        return (other for target in {target.name for target, _ in sharing.get(name, ())} for other in routes_of[target])
 
     seen: set[str] = set()
     for name in ways:
@@ -142,6 +147,7 @@ def _order_of(config: Config, route: RouteSpec, ways: Sequence[Way], group: tupl
         targets=tuple(dict.fromkeys(target.name for target, _ in ways)),
         blocking=tuple(dict.fromkeys(target.name for target, _ in blocking)),
         key=None if key is None else Template(key),
+        is_of_partner=route.name in config.rows,
         is_direct=not any(to.target in group for other in behind for to in other.recipients),
     )
 

@@ -28,6 +28,8 @@ class TargetOrder(Struct, frozen=True, kw_only=True):
     """Those of them at which a held message blocks its key."""
     group: tuple[str, ...]
     """These targets, and those of all routes that share one of them. They have one line of waiting messages."""
+    is_of_partner: bool
+    """The route is made of a row of a table. It shares no line, so that one partner holds up no other."""
     is_direct: bool
     """No later route sends to the group. Otherwise this route has a line of its own, or a message could wait for the
     one that has handed it over."""

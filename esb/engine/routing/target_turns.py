@@ -9,7 +9,7 @@ from esb.config.specs.routes import TargetOrder
 from esb.engine.routing.compiled_route import CompiledRoute
 from esb.engine.routing.message_keys import fill_present_order_key
 from esb.engine.routing.plan_context import PlanContext
-from esb.engine.store.outbox.facts import Stage, lists_line, target_line
+from esb.engine.store.outbox.facts import Stage, lists_line
 from esb.engine.store.records import MessageOrigin, Turn
 from esb.message.message import PROBE_HEADER, Message, MessageScope
 
@@ -22,7 +22,7 @@ class TargetTurns:
         self._template = route.target_order_by
         self._scope = scope
         self._line = route.shared_line or route.spec.name
-        self._of_list = Turn(lists_line(target_line(order.group)), key="", mode="split")
+        self._of_list = Turn(lists_line(route.target_line), key="", mode="split")
         self._has_own_turns = has_order(route.spec)
         self._is_sorted = bool(route.stops) and route.split_index is None  # its messages have no order before that step
 

@@ -255,6 +255,17 @@ async def test_a_message_waits_for_a_held_one_of_another_route(first: str) -> No
         await check_store(bus)
 
 
+async def test_the_held_message_of_one_partner_holds_up_no_other_partner() -> None:
+    text = f"""{HEAD}lookup.partners = {{ csv = "partners.csv", key = "name", templates = ["plain"] }}
+template.plain.route = {{ from = {{ memory = "${{name}}" }}, do = [{READ}, {FAILS}, {WRITE}], {TO_ERP} }}
+"""
+    files = {**FILES, "lookups/partners.csv": "name,template\nacme,plain\nbolt,plain\n"}
+    async with open_harness(text, files=files) as bus:
+        for partner, body in (("acme", event("a1", "x")), ("acme", event("a2")), ("bolt", event("a3"))):
+            await send(bus, body, partner)
+        assert sent(bus) == ["a3"]
+
+
 async def test_a_bad_row_holds_up_the_later_rows_of_its_key_only() -> None:
     async with open_harness(HEAD + route(SPLIT, FAILS, WRITE), files=FILES) as bus:
         await send(bus, [event("a1", "x"), event("b1"), event("a2")])

@@ -101,9 +101,11 @@ _TARGET_LINE_PREFIX: Final = "target:"
 LISTS_SUFFIX: Final = " lists"
 
 
-def target_line(group: Iterable[str]) -> str:
-    """Returns the name of the line in which the messages of all routes wait before these ordered targets."""
-    return _TARGET_LINE_PREFIX + min(group)
+def name_target_line(group: Iterable[str], partner: str = "") -> str:
+    """Returns the name of the line in which messages wait before these ordered targets: those of the route of one
+    partner, or those of all other routes.
+    """
+    return f"{_TARGET_LINE_PREFIX}{min(group)}" + (f":{partner}" if partner else "")
 
 
 def is_target_line(line: str) -> bool:
