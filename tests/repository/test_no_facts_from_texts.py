@@ -30,7 +30,7 @@ EXCEPTIONS = {
         _describe""",
     "a library or a server gives only a text": """SaxonTransform._describe PermanentLocks.acquire _advise
         DriverErrors.__aexit__ FtpSession.size _login_error ClientConnection.connection_lost ServerConnection.handle_error
-        Mailbox.open Mailbox._log_in DirectorySession.bind _find_argument_hint _blame_headers""",
+        Mailbox._open Mailbox._log_in DirectorySession.bind _find_argument_hint _blame_headers""",
     "a part of the text goes into another text": """read_window _parse_quantity SectionReader.quantity
         _check_time_limits check_match _describe _findings _name_error resolve shorten find_suggested_place""",
     "the same words are not shown twice": """_is_repeated _halt_line list_other_titles _is_cause_of format_rejected

@@ -96,7 +96,8 @@ def holder_of_turn(db: sqlite3.Connection, message: int) -> tuple[str, MessageRo
         return None
     row = first.row
     if first.stage.startswith(TURN_PREFIX):
-        row = turns.find_earlier_list(db, line[0], row) or row
+        line_name, _ = line
+        row = turns.find_earlier_list(db, line_name, row) or row
     busy = turns.find_busy(db, row, first.mode) or row
     holder, unfinished = (db.execute(f"{MESSAGE} WHERE m.id = ?", (number,)).fetchone() for number in (row, busy))
     return None if holder is None else (message_row(holder).uid, message_row(unfinished))

@@ -17,6 +17,7 @@ from esb.config.sections.stateful import runs_from_store
 from esb.config.specs.components import StepSpec
 from esb.config.specs.routes import RouteSpec, TargetOrder
 from esb.config.specs.targets import TargetSpec
+from esb.config.ways import ways_of
 from esb.groups import group_pairs
 from esb.plugin.option_types import Template
 
@@ -167,7 +168,7 @@ def _can_hold(route: RouteSpec, ways: Sequence[Way]) -> bool:
     """Whether a readable message can be held on one of these ways before it has left the route."""
     direct = {to.target for to in route.recipients}
     steps = [step for target, way in ways if target.name in direct for step in (*way.steps, *target.do)]
-    steps += [step for to in route.recipients if to.route for step in (*route.do, *to.do)]
+    steps += [step for way in ways_of(route, {}) if way.to.route for step in way.before]
     return bool(route.cases) or any(not step.effect.has_codec for step in steps)
 
 

@@ -260,8 +260,8 @@ def has_other_first(db: sqlite3.Connection, turn: Turn, own_row: int = 0) -> boo
     first = db.execute(_FIRST_AGE, (turn.line, index_of(db, turn.key))).fetchone()
     if first is None:
         return False
-    row, age = first
-    return bool(row != own_row and (not turn.age or age <= turn.age))
+    row, first_age = first
+    return bool(row != own_row and (not turn.age or first_age <= turn.age))
 
 
 def read_age(db: sqlite3.Connection, row: int) -> int:
