@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from datetime import datetime
 
-from esb.admin.changes.trial_components import list_plain_logins, open_components
+from esb.admin.changes.trial_components import open_components
 from esb.clock import SystemClock
 from esb.config.head import bus_time_zone
 from esb.config.model import Config
@@ -21,10 +21,7 @@ async def require_answers(config: Config, registry: Registry) -> list[Problem]:
     """
     if config.snapshot_folder is not None:
         return []
-    written = config.written
-    opened = await open_components(written, registry, only_shipped=True)
-    warnings = [problem for problem in opened if problem.severity != "error"]  # the bus raises the errors as it opens
-    return _judge([*written.warnings, *warnings], written)
+    return _judge(await _find_warnings(config.written, registry), config.written)
 
 
 async def require_table_answers(edited: Config, running: Config, registry: Registry) -> None:
@@ -32,15 +29,21 @@ async def require_table_answers(edited: Config, running: Config, registry: Regis
 
     After a rollback the running configuration may have others, which the editor of a table cannot answer.
     """
-    logins = await list_plain_logins(edited, registry)
-    known_logins = await list_plain_logins(running, registry) if logins else []
-    known = {(item.code, item.message) for item in (*running.warnings, *known_logins)}
-    _judge([item for item in (*edited.warnings, *logins) if (item.code, item.message) not in known], edited.written)
+    warnings = await _find_warnings(edited.written, registry)
+    if any(item.severity == "error" for item in _without_waived(warnings, edited.written)):
+        known = {(item.code, item.message) for item in await _find_warnings(running.written, registry)}
+        _judge([item for item in warnings if (item.code, item.message) not in known], edited.written)
 
 
 def list_warnings(config: Config) -> list[Problem]:
     """Returns the warnings of the loader that no waiver covers."""
     return _without_waived(config.warnings, config.written)
+
+
+async def _find_warnings(written: Config, registry: Registry) -> list[Problem]:
+    opened = await open_components(written, registry, only_shipped=True)
+    warnings = [problem for problem in opened if problem.severity != "error"]  # the bus raises the errors as it opens
+    return [*written.warnings, *warnings]
 
 
 def _judge(warnings: Iterable[Problem], config: Config) -> list[Problem]:

@@ -21,7 +21,7 @@ from esb.config.toml.answers import waiver_answer
 from esb.config.toml.diagnostics import message_prefix
 from esb.config.toml.structs import fields_of
 from esb.errors import Answer, Problem, as_blocking, format_answers
-from esb.expressions.secret_references import BRACED_REFERENCE, REFERENCE
+from esb.expressions.secret_references import REFERENCE
 from esb.groups import first_of_each
 from esb.network.addresses import is_loopback
 from esb.network.tls import Tls
@@ -120,11 +120,16 @@ def _sends_login(config: Config, link: Link) -> bool:
         return True
     unsent = _UNSENT_SECRETS.union(spec.component.private_keys)
     values = [value for path, value in leaves(spec.options) if path[0] not in unsent]
-    if any(BRACED_REFERENCE.search(str(value)) for value in values):
+    if any(_names_secret(config, value) for value in values if not isinstance(value, Secret)):
         return True
     auth = config.auth.get(str(link.section.get("auth")))
     sends_auth = auth is not None and not auth.checks_callers and auth.kind != "ntlm"  # NTLM only proves its password
     return link.remote.login == "secrets" and (sends_auth or any(isinstance(value, Secret) for value in values))
+
+
+def _names_secret(config: Config, value: Any) -> bool:
+    """Whether a text gets a secret filled in. Without braces that needs a declared name."""
+    return any(found["braced"] or found["bare"] in config.secrets for found in REFERENCE.finditer(str(value)))
 
 
 def _section_sends_login(config: Config, link: Link) -> bool:

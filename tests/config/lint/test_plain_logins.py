@@ -108,6 +108,7 @@ ASKED = {
     **{name: section_of(name, options) for name, options in SENDS_A_LOGIN.items()},
     "key in a URL": target('http = "PUT http://HOST/?key={secret:key}"'),
     "key in a header": target('http = "PUT http://HOST/", headers = { x-key = "{secret:key}" }'),
+    "key without braces": target(f'http = "PUT http://HOST/", {HEADERS}'),
     "login of the caller": target('http = "PUT http://HOST/", pass_headers = ["Authorization"]'),
     "variable port": target('http = "PUT http://HOST:{body.port}/", hosts = ["HOST"], auth = "token"'),
     "proxy": target('http = "PUT https://erp/", proxy = "http://HOST:3128", proxy_login = "secret:key"'),
@@ -134,6 +135,7 @@ ASKED = {
 NOT_ASKED = {
     **{name: section_of(name, options) for name, options in EXPOSES_NO_LOGIN.items()},
     "no login": target('http = "PUT http://HOST/"'),
+    "text like a secret": target('http = "PUT http://HOST/", headers = { x-id = "arn:secret:shop" }'),
     "ntlm": target('http = "PUT http://HOST/", auth = "windows"'),
     "scram": target(KAFKA),
     "signature": target(f'sqs = "q", {AWS}'),
@@ -258,6 +260,26 @@ async def test_the_edit_of_a_table_cannot_send_a_login_to_another_machine(tmp_pa
 
     local, remote = with_host("localhost"), with_host(OTHER)
     with pytest.raises(ConfigError, match="W615"):
+        await require_table_answers(remote, local, registry())
+    await require_table_answers(remote, remote, registry())
+
+
+async def test_the_edit_of_a_table_is_refused_for_a_finding_that_needs_a_contract(tmp_path: Path) -> None:
+    text = (
+        '[lookup.partners]\ncsv = "partners.csv"\nkey = "name"\ntemplates = ["api"]\n'
+        '[template.api.target]\nhttp = "PUT http://${host}/{message.id}"\n'
+        '[route.a]\nfrom = { memory = "a" }\ndo = [{ read = "json" }, { check = "order@1" }]\nto = ["acme"]\n'
+    )
+    contract = {"contracts/order@1.json": '{"properties": {"iban": {"type": "string", "x-class": "pii"}}}'}
+
+    def with_host(host: str) -> Config:
+        table = {"lookups/partners.csv": f"name,template,host\nacme,api,{host}\n"}
+        return configure(tmp_path / host, text, files=table | contract)
+
+    local, remote = with_host("localhost"), with_host(OTHER)
+    with pytest.raises(ConfigError, match="W680"):
+        await require_answers(remote, registry())
+    with pytest.raises(ConfigError, match="W680"):
         await require_table_answers(remote, local, registry())
     await require_table_answers(remote, remote, registry())
 
