@@ -30,6 +30,18 @@ to = ["route:middle"]
 from = { route = true }
 do = [{ read = "json" }, { map = "visit" }, { tokenize = ["body.person.no", "body.payees[*].name"] }, { write = "json" }]
 to = ["route:last"]
+[route.copies]
+from = { memory = "copies" }
+do = [
+  { read = "json" },
+  { set = { "local.raw" = "body.Card.trim()" } },
+  { set = { "body.pan" = "string(local.raw)", "body.label" = "string(body.kind) + string(body.day)" } },
+  { set = { "header.x-group" = "body.pan" } },
+  { tokenize = ["body.pan", "body.label"] },
+  { set = { "body.id" = "body.pan" } },
+  { write = "json" },
+]
+to = ["out"]
 [route.last]
 from = { route = true }
 to = ["out"]
@@ -58,6 +70,9 @@ def mask(tmp_path_factory: pytest.TempPathFactory) -> Mask:
         ("middle", '{xpath("/Insured")}'),
         ("first", "{body.member}"),
         ("after-decrypt", "{body.id}"),
+        ("copies", "{body.Card}"),
+        ("copies", "{local.raw}"),
+        ("copies", '{header["x-group"]}'),
     ],
 )
 def test_a_key_that_may_have_the_readable_value_is_hidden(mask: Mask, route: str, key: str) -> None:
@@ -72,6 +87,8 @@ def test_a_key_that_may_have_the_readable_value_is_hidden(mask: Mask, route: str
         ("middle", "{body.id}"),
         ("tokenize", "{message.id}"),
         ("last", "{body.person.no}"),
+        ("copies", "{body.kind}"),
+        ("copies", "{body.id}"),
     ],
 )
 def test_another_field_and_the_token_in_a_later_route_stay_readable(mask: Mask, route: str, key: str) -> None:
