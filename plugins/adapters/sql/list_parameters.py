@@ -34,9 +34,10 @@ _NULL_FUNCTIONS: Final = ("COALESCE", "IFNULL", "ISNULL", "NVL", "NULLIF")
 _WRAPPERS: Final = (*_STRING_FUNCTIONS, *_NULL_FUNCTIONS, "CAST", "SELECT", "VALUES", "ARRAY")
 """Words after which a list is still one string. Any other function may take its JSON apart."""
 _UNPACKING: Final = ("JSON_EACH", "JSON_TABLE", "JSON_ARRAY_ELEMENTS", "JSONB_ARRAY_ELEMENTS", "OPENJSON", "UNNEST")
+_SPLITTING: Final = ("STRING_TO_ARRAY", "STRING_TO_TABLE", "STRING_SPLIT")
 _NEGATING: Final = ("NOT", "NOT IN", "EXCEPT", "MINUS")
 _UNEQUAL: Final = ("<>", "!=", "NOT LIKE", "NOT ILIKE")
-_AFTER_CONDITION: Final = ("AND", "OR", "THEN", "WHERE", "RETURNING", "UNION", ",")
+_AFTER_CONDITION: Final = ("AND", "OR", "THEN", "WHERE", "RETURNING", "UNION", ",", "INSERT", "UPDATE", "DELETE")
 _READS_JSON: Final = frozenset(("->", "->>", "#>", "#>>", "JSON", "JSONB"))
 
 
@@ -82,8 +83,8 @@ class ListGuard(Struct, frozen=True):
 
 
 class ExclusionGuard(Struct, frozen=True):
-    """Checks the list of a statement that changes the rows which are not in it. With `is_null_empty` null would match
-    every row too.
+    """Checks the list of a statement that changes the rows which are not in it. With `is_null_empty` null and an
+    empty text would match every row too.
     """
 
     field: str
@@ -92,7 +93,7 @@ class ExclusionGuard(Struct, frozen=True):
     def check(self, row: Mapping[str, Any]) -> None:
         """Parks the delivery if the list is empty."""
         value = row[self.field]
-        if value in ("[]", "{}") or (value is None and self.is_null_empty):
+        if value in ("[]", "{}") or (value in (None, "") and self.is_null_empty):
             value = []
         if isinstance(value, dict | list) and has_vanished(len(value)):
             note_guess(
@@ -205,7 +206,7 @@ def _named_queries(nodes: list[Node]) -> Iterator[tuple[str, list[Node]]]:
 def _unpacked_parameters(nodes: list[Node]) -> Iterator[int]:
     """Yields the parameters that a function turns into rows. Null gives no rows, like an empty list."""
     for before, node in pairwise([Node(""), *nodes]):
-        if before.word.startswith(_UNPACKING):
+        if before.word.startswith((*_UNPACKING, *_SPLITTING)):
             yield from (argument.number for argument in node.inner if argument.text == PARAMETER)
         yield from _unpacked_parameters(node.inner)
 

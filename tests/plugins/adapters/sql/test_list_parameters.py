@@ -105,6 +105,16 @@ async def test_null_is_parked_where_it_would_match_every_row(db):
 
 
 @pytest.mark.parametrize(
+    "condition", ["<> ALL(string_to_array(:x, ','))", "NOT IN (SELECT * FROM string_to_table(:x, ','))"]
+)
+@pytest.mark.parametrize("db", [pytest.param("postgresql", marks=OWN_MARKS["postgresql"])], indirect=True)
+async def test_an_empty_text_is_parked_where_the_statement_splits_it_into_a_list(db, condition):
+    statement = f"DELETE FROM t WHERE sku {condition}"
+    assert await doubts_of(db, statement, "") == ["empty-list"]
+    assert numbers(db) == ["1", "2", "3"]
+
+
+@pytest.mark.parametrize(
     ("text", "excluded"),
     [
         ("DELETE FROM t WHERE day = :d AND sku <> ALL(:x) AND kind = ANY(:k)", {1}),
@@ -116,6 +126,7 @@ async def test_null_is_parked_where_it_would_match_every_row(db):
         ("WITH kept(v) AS (SELECT unnest(:x)) DELETE FROM t WHERE sku NOT IN (SELECT v FROM kept)", {0}),
         ("WITH gone AS (SELECT unnest(:x)) DELETE FROM t WHERE sku IN (SELECT * FROM gone)", set()),
         ("UPDATE t SET doc = :x WHERE note IS NOT NULL AND NOT done", set()),
+        ("IF NOT EXISTS (SELECT 1 FROM t WHERE n = 1) INSERT INTO t (doc) VALUES (:x)", set()),
         ("INSERT INTO t (doc) SELECT :x WHERE NOT EXISTS (SELECT 1 FROM t WHERE doc = :x)", set()),
     ],
 )

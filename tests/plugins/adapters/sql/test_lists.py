@@ -145,6 +145,17 @@ async def test_a_list_replaces_only_its_own_days(tmp_path, db, keys):
         assert (shop.rows(), len(await shop.reasons("dead"))) == ("A1 B2 C7 G8 H9", 1 if keys == BY_DAY else 2)
 
 
+async def test_a_list_with_an_empty_sole_key_leaves_the_table_also_after_a_release(tmp_path, db):
+    async with open_shop(tmp_path, db, EQUAL, route='to = ["db"]') as shop:
+        await shop.send_body('[{"sku": "A", "n": 1}, {"sku": "B", "n": 2}]')
+        await shop.send_body('[{"sku": "A", "n": 3}, {"sku": "", "n": 4}]')
+        (reason,) = await shop.reasons("parked")
+        assert (shop.rows(), "W481" in reason) == ("A1 B2", True)
+        await shop.release("parked")
+        (reason,) = await shop.reasons("dead")
+        assert (shop.rows(), "no value for sku" in reason) == ("A1 B2", True)
+
+
 @pytest.mark.soak(ci_step=5)
 @EVERYWHERE
 @pytest.mark.parametrize(
