@@ -34,6 +34,7 @@ from esb.message.source_names import source_name
 _BOUND_FIELDS = (
     "names", "unbound", "routes", "targets", "defaults", "alerts", "probes", "lending_targets", "routes_without_cookie",
     "routes_without_body", "stopped_routes", "absent_targets", "class_limits", "named_columns", "target_orders",
+    "protected_paths",
 )  # fmt: skip
 
 

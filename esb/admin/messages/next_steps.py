@@ -31,7 +31,7 @@ _CLASS_OF_CODE = {
 """The error class of a message whose planning failed, by the beginning of its code."""
 
 _REMEDIES = {
-    "doubted": "write what the hint says, and run esb apply",
+    "doubted": "write what the hint says, and run esb apply unless it asks for a restart",
     "no-case": "add a case to route {route}",
     "no-target": "add the target {target} again",
     "parked-by-case": "remove the cause that its reason names",

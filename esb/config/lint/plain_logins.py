@@ -147,9 +147,9 @@ def _report(config: Config, link: Link, context_of: ContextOf) -> Problem:
     server = link.remote.host or "the server"
     message = f"{message_prefix(link.place)}{server} is reached without TLS, so others can read the login or pose as it"
     secure = _list_tls_answers(link, context_of)
-    accepting = (f"{link.tls_key} = false", _TRUSTED)
+    accepting = (f"{link.tls_key} = false", f"beside the address, if {_TRUSTED}")
     if link.tls_key in link.section:  # it has the certificates for the server behind a proxy
-        accepting = waiver_answer("W615", link.place, _TRUSTED)
+        accepting = waiver_answer("W615", link.place, f"if {_TRUSTED}")
     instruction = "write one of these" if secure else "give it an address with TLS, or add"
     problem = Problem("W615", message, format_answers(instruction, [*secure, accepting]))
     return config.locate(link.place, as_blocking(problem))
