@@ -146,3 +146,12 @@ target.out.memory = "out"
             analyser.writer.write(EOT)
         assert await list_held(bus) == ["possible duplicate"]
         assert sorted(bus.targets["out"].bodies) == sorted(passing)
+
+
+async def test_a_once_on_the_control_id_holds_a_resent_message_and_refuses_other_content():
+    port = free_port()
+    async with bus_at(port, ', once = "{source.control_id}"') as bus, line_to(port) as line:
+        bodies = (at(1), at(2), at(2), at(1), at(3, message(name="ROE")))
+        assert [(await line.ask(body))["MSA.1"] for body in bodies] == ["AA", "AA", "AA", "AA", "AE"]
+        assert (await list_held(bus)).count("possible duplicate") == 1
+        assert bus.targets["lab"].bodies == [at(1)]
