@@ -284,6 +284,10 @@ def _swap_sources(
 async def _switch_sources(bus: Bus, left: Leftovers) -> None:
     """Closes the old sources before it opens the new ones: both may use the same path or folder."""
     try:
+        await bus.update_waiting_messages()
+    except EsbError as error:
+        log.warning("messages that wait for their turn keep the old rules until the next start: %s", describe(error))
+    try:
         async with asyncio.timeout(float(bus.config.bus.drain)):
             await stop_sources(left.sources)
     except TimeoutError:
@@ -343,7 +347,3 @@ async def _stop_lanes(bus: Bus, left: Leftovers) -> None:
         await bus.park_orphans()
     except EsbError as error:
         log.warning("deliveries to removed targets could not be moved or parked: %s. esb tries again", describe(error))
-    try:
-        await bus.skip_stuck_messages()
-    except EsbError as error:
-        log.warning("messages that wait for a held one stay blocked until the next start: %s", describe(error))

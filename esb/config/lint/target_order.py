@@ -26,12 +26,12 @@ Way = tuple[TargetSpec, OrderedPath]
 
 def with_target_orders(config: Config) -> Config:
     """Returns the configuration with its `target_orders`. Call it after `with_kept_orders`."""
-    kept = {name for name, route in config.routes.items() if route.has_kept_order}
-    ways = _find_ways(config, ordered={name for name, route in config.routes.items() if has_order(route)})
+    ordered = {name for name, route in config.routes.items() if has_order(route)}
+    ways = _find_ways(config, ordered)
     routes = config.routes
     orders = {}
     for names, group in _list_groups(ways, partners=config.rows):
-        if _needs_order([routes[name] for name in names], config.find_targets(group), kept):
+        if _needs_order([routes[name] for name in names], config.find_targets(group), ordered):
             for name in names:
                 orders[name] = _order_of(config, routes[name], ways[name], group)
     return replace(config, target_orders=orders)
@@ -74,9 +74,26 @@ def _find_ways(config: Config, ordered: Container[str]) -> dict[str, list[Way]]:
     found = {}
     for name in shortest_paths(starts, following):
         ways = list(_ways_of(config, config.routes[name]))
-        if ways and name not in circles.paths(circles.following(name)):
+        if not ways or name in circles.paths(circles.following(name)):
+            continue
+        if not _has_own_order(config.routes[name]) or _may_share_line(config, circles, config.routes[name], ways):
             found[name] = ways
     return found
+
+
+def _has_own_order(route: RouteSpec) -> bool:
+    return has_order(route) and not route.has_kept_order
+
+
+def _may_share_line(config: Config, graph: RouteGraph, route: RouteSpec, ways: Sequence[Way]) -> bool:
+    """Whether the written `order_by` of a route gives the key that its targets have asked for.
+
+    Its turn lasts until its deliveries end. So it must not lead to or come from another route, which might wait for it.
+    """
+    is_alone = not graph.following(route.name) and graph.feeding([route.name]) == {route.name}
+    if not is_alone or _find_stop(route) is not None or not all(_has_written_order(target) for target, _ in ways):
+        return False
+    return route.order_by == _find_key(config, route, ways)
 
 
 def _ways_of(config: Config, route: RouteSpec) -> Iterator[Way]:
@@ -88,7 +105,8 @@ def _ways_of(config: Config, route: RouteSpec) -> Iterator[Way]:
     has_kept_plans = route.has_kept_order and route.order_awaits == "plan"
     has_other_stops = any(runs_from_store(step) and step is not stop for step in route.do)
     is_unstored = any("unstored" in source.traits for source in route.sources)
-    if route.is_unordered or is_unstored or ((has_other_stops or has_order(route)) and not has_kept_plans):
+    is_covered = has_kept_plans or _has_own_order(route) or not (has_other_stops or route.has_kept_order)
+    if route.is_unordered or is_unstored or not is_covered:
         return
     for name, way in list_ways(config, route):
         target = config.targets.get(name)
@@ -130,11 +148,11 @@ def _list_groups(
             yield names, tuple(dict.fromkeys(target.name for one in names for target, _ in ways[one]))
 
 
-def _needs_order(routes: Sequence[RouteSpec], targets: Sequence[TargetSpec], kept: Container[str]) -> bool:
+def _needs_order(routes: Sequence[RouteSpec], targets: Sequence[TargetSpec], ordered: Container[str]) -> bool:
     """Whether a message of these routes can wait before their targets, and nothing else keeps later ones behind it."""
     if len(routes) == 1:
-        return routes[0].name not in kept and any(map(_has_written_order, targets))
-    is_slow = any(route.name in kept or find_split(route) for route in routes)
+        return routes[0].name not in ordered and any(map(_has_written_order, targets))
+    is_slow = any(route.name in ordered or find_split(route) for route in routes)
     return is_slow or any(map(_has_written_order, targets))
 
 

@@ -19,6 +19,7 @@ from esb.engine.routing.message_keys import (
 )
 from esb.engine.routing.plan_context import PlanContext
 from esb.engine.routing.step_runner import StepRunner
+from esb.engine.store.outbox.facts import parts_line
 from esb.engine.store.records import Turn
 from esb.errors import MessageError
 from esb.expressions.key_template import KeyTemplate
@@ -97,7 +98,7 @@ class RouteKeys:
 
         Parts without a key of their own follow each other within the turn of their message. Raises MessageError.
         """
-        line = f"{self._spec.name} part"
+        line = parts_line(self._spec.name)
         template = self._route.part_order_by
         if template is not None:
             return self._fill_turn(self._route.shared_line or line, template, part, context)

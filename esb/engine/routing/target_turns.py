@@ -4,14 +4,33 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from esb.config.sections.part_keys import has_order
+from esb.config.model import Config
+from esb.config.sections.part_keys import find_split, has_order, part_order
 from esb.config.specs.routes import TargetOrder
-from esb.engine.routing.compiled_route import CompiledRoute
+from esb.engine.routing.compiled_route import CompiledRoute, target_line_of
 from esb.engine.routing.message_keys import fill_present_order_key
 from esb.engine.routing.plan_context import PlanContext
-from esb.engine.store.outbox.facts import Stage, lists_line
+from esb.engine.store.outbox.facts import LISTS_SUFFIX, Stage, is_target_line, lists_line, parts_line
 from esb.engine.store.records import MessageOrigin, Turn
 from esb.message.message import PROBE_HEADER, Message, MessageScope
+
+
+def find_current_line(config: Config, route: str, line: str, is_part: bool) -> str:
+    """Returns the line that this configuration gives to a stored message or part, which has its place in `line`."""
+    spec = config.routes.get(route)
+    if spec is None:
+        return line
+    order = config.target_orders.get(route)
+    target_line = target_line_of(spec, order)
+    if is_target_line(line) and line.endswith(LISTS_SUFFIX):
+        return lists_line(target_line) if target_line else line
+    own_line = parts_line(route) if is_part and part_order(spec) is not None else route
+    if not (is_target_line(line) or line == own_line):
+        return line
+    may_have_parts = not is_part and find_split(spec) is not None  # in its own line they would wait for it
+    if may_have_parts and line == own_line:
+        return line
+    return target_line if order is not None and order.is_direct else own_line
 
 
 class TargetTurns:

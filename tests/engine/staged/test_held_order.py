@@ -224,6 +224,32 @@ async def test_the_wait_survives_a_restart_and_a_rename(tmp_path: Path) -> None:
         assert sent(bus, "sap") == ["a1", "a2", "a3"]
 
 
+OWN_ORDER = f'{TO_ERP}\norder_by = "{{body.key}}"'
+FURTHER_TARGET = 'target.bank = { memory = "bank", order_by = "{body.key}" }\n'
+CHANGED_LINES = {
+    "a further target": (route(FAILS, WRITE), FURTHER_TARGET + route(FAILS, WRITE, end='to = ["erp", "bank"]')),
+    "a further route": (route(ASKS), route(ASKS) + route(name="cancel")),
+    "a route less": (route(ASKS) + route(name="cancel"), route(ASKS)),
+    "an order of its own": (route(FAILS, WRITE), route(FAILS, WRITE, end=OWN_ORDER)),
+}
+
+
+@pytest.mark.parametrize("name", CHANGED_LINES)
+@pytest.mark.soak(ci_step=2)
+async def test_the_wait_survives_a_change_of_the_routes_before_the_target(name: str) -> None:
+    before, after = CHANGED_LINES[name]
+    async with open_harness(HEAD + before, files=FILES) as bus:
+        bus.targets["crm"].answer(*[refuse_bad] * 9)
+        await send(bus, event("a1", "x"))
+        await send(bus, event("a2"))
+        await bus.apply_config(HEAD + after)
+        await send(bus, event("a3"))
+        assert sent(bus) == []
+        await repair(bus, event("a1"))
+        assert sent(bus) == ["a1", "a2", "a3"]
+        await check_store(bus)
+
+
 async def test_nothing_waits_for_a_hold_that_concerns_only_another_target_or_has_no_key() -> None:
     text = HEAD + route(end=f'to = ["erp", {{ target = "audit", do = [{FAILS}, {WRITE}] }}]')
     async with open_harness(text, files=FILES) as bus:
@@ -243,13 +269,21 @@ async def test_a_message_takes_no_place_in_a_line_while_nothing_is_held() -> Non
         assert (await admin(bus, "/waiting"))["messages"] == []
 
 
-@pytest.mark.parametrize("first", [route(FAILS, WRITE), route(ASKS)], ids=["a step", "a request"])
-async def test_a_message_waits_for_a_held_one_of_another_route(first: str) -> None:
-    async with open_harness(HEAD + first + route(name="cancel"), files=FILES) as bus:
+TWO_ROUTES = {
+    "a step": route(FAILS, WRITE) + route(name="cancel"),
+    "a request": route(ASKS) + route(name="cancel"),
+    "the first is ordered": route(ASKS, end=OWN_ORDER) + route(name="cancel"),
+    "the second is ordered": route(FAILS, WRITE) + route(name="cancel", end=OWN_ORDER),
+}
+
+
+@pytest.mark.parametrize("name", TWO_ROUTES)
+async def test_a_message_waits_for_a_held_one_of_another_route(name: str) -> None:
+    async with open_harness(HEAD + TWO_ROUTES[name], files=FILES) as bus:
         bus.targets["crm"].answer(*[refuse_bad] * 2)
         await send(bus, event("a1", "x"))
-        for name in ("a2", "b1"):
-            await send(bus, event(name), "cancel")
+        for later in ("a2", "b1"):
+            await send(bus, event(later), "cancel")
         await repair(bus, event("a1"))
         assert sent(bus) == ["b1", "a1", "a2"]
         await check_store(bus)

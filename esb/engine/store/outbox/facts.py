@@ -108,6 +108,11 @@ def name_target_line(group: Iterable[str], partner: str = "") -> str:
     return f"{_TARGET_LINE_PREFIX}{min(group)}" + (f":{partner}" if partner else "")
 
 
+def parts_line(route: str) -> str:
+    """Returns the name of the line in which the parts of one route wait."""
+    return f"{route} part"
+
+
 def is_target_line(line: str) -> bool:
     """Whether a line of waiting messages is that of targets, and not that of one route."""
     return line.startswith(_TARGET_LINE_PREFIX)

@@ -11,7 +11,7 @@ waits while an earlier list is being split, whose parts go before it.
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import NamedTuple
 
 import msgspec
@@ -74,6 +74,9 @@ _ORIGINAL_PLACE = """SELECT original.seq FROM turn original JOIN turn new USING 
 WHERE new.message = ? AND original.message = ? AND original.seq < new.seq"""
 _SKIP_STUCK = """UPDATE turn SET mode = replace(mode, 'block', 'skip') WHERE mode GLOB 'block*'
 AND (SELECT route FROM message WHERE id = turn.message) IN (SELECT value FROM json_each(?)) RETURNING message"""
+_PLACES = "SELECT DISTINCT m.route, t.line, m.made = 'part' FROM turn t CROSS JOIN message m ON m.id = t.message"
+_MOVE = """UPDATE turn SET line = ? WHERE line = ?
+AND EXISTS (SELECT 1 FROM message WHERE id = turn.message AND route = ? AND (made = 'part') = ?)"""
 
 Line = tuple[str, str]
 """The name of a line, and a key."""
@@ -296,6 +299,22 @@ def skip_stuck(transaction: Transaction, routes: Collection[str]) -> None:
     """Lets the messages go on that wait for a held message of these routes."""
     changed = transaction.db.execute(_SKIP_STUCK, (msgspec.json.encode(list(routes)),))
     transaction.advanced += [row for (row,) in changed]
+
+
+def move_lines(transaction: Transaction, find_line: Callable[[str, str, bool], str]) -> None:
+    """Moves messages to the lines in which later ones will look for them. They keep their order.
+
+    `find_line` gets the route of a message, its present line, and whether it is a part.
+    """
+    db = transaction.db
+    has_moved = False
+    for route, line, is_part in db.execute(_PLACES).fetchall():
+        new_line = find_line(route, line, bool(is_part))
+        if new_line != line:
+            db.execute(_MOVE, (new_line, line, route, is_part))
+            has_moved = True
+    if has_moved:  # any line may have lost its first message
+        transaction.advanced += [row for (row,) in db.execute(_NEXT_HEADS, (0, -1))]
 
 
 def has_earlier(db: sqlite3.Connection, turn: Turn, accepted_at: float) -> bool:
