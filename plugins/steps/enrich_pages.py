@@ -21,7 +21,6 @@ from esb_plugins.steps.paging import (
     next_link,
     page_field,
     pointer_to_next,
-    reports_errors,
 )
 from msgspec import Struct
 
@@ -37,6 +36,7 @@ from esb import (
     Rejected,
     Text,
     TreePath,
+    reports_errors,
 )
 
 MAX_LIST_BYTES: Final = 50_000_000

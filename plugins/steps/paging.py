@@ -210,11 +210,6 @@ def list_of_items(items: Any, page: Any, *, is_xml: bool) -> Sequence[Any] | Non
     return ([items] if items.strip() else []) if isinstance(items, str) and is_xml else None
 
 
-def reports_errors(page: Any) -> bool:
-    """Whether a page has errors, which GraphQL and others send with the status 200."""
-    return isinstance(page, Mapping) and bool(page.get("errors") or page.get("error"))
-
-
 def pointer_to_next(program: Program, scope: Mapping[str, Any]) -> Any:
     """Returns the value of `next` or `cursor`, or None behind the last page. Raises ExpressionError."""
     if scope["body"] is None:

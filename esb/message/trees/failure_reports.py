@@ -94,6 +94,12 @@ def judge_report(
     return _FAILED_ITEMS if is_batch and _FAILED_VERDICT.search(body) else ""
 
 
+def reports_errors(page: Any) -> bool:
+    """Whether a page of a list has a field `error` or `errors` that names one. Its items may then be incomplete."""
+    fields = page.items() if isinstance(page, Mapping) else ()
+    return any(str(name).lower() in ("error", "errors") and _is_error(value) for name, value in fields)
+
+
 def _find_failure(tree: Any) -> Sequence[str]:
     """Returns the names of the fields that tell of a failure, at the top of a response or in its wrappers."""
     if isinstance(tree, list):  # JSON-RPC and GraphQL answer a list of calls with a list

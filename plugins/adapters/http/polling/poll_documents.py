@@ -42,6 +42,8 @@ class PollDocuments:
         self._context = context
         self._request = (options.poll, options.body)
         self._items = options.items or ""
+        self._may_be_any_document = options.items is None and options.period is None
+        """A whole response is the item, and no window is lost with it. It may well tell of a failed job."""
         self._other_expressions = " ".join((options.next or "", options.cursor or "", *options.state.values()))
         self._config_path = ".".join((*context.name.split(".")[:2], "from"))
         self._partner = context.documents.partner(self._config_path, options.poll, self._items)
@@ -60,7 +62,7 @@ class PollDocuments:
             fields = self._partner.list_new_fields(tree, self._items)
             content = ", ".join(sorted(_describe_fields(fields)))
             names = _quote_names(fields)
-        elif has_items:
+        elif has_items and (self._items or self._may_be_any_document):
             return None
         else:
             reason = self._partner.check_report(response.body, media_type, self._reads_field)

@@ -8,9 +8,9 @@ from datetime import UTC, datetime
 from decimal import Decimal
 from typing import Any, Final
 
-from esb_plugins.steps.paging import evaluate_items, reports_errors
+from esb_plugins.steps.paging import evaluate_items
 
-from esb import ExpressionError, MissingField, Program, element_text, has_no_value
+from esb import ExpressionError, MissingField, Program, element_text, has_no_value, reports_errors
 
 _USES_ITEM: Final = re.compile(r"(?<![\w.])item\b")
 
