@@ -20,8 +20,8 @@ import tempfile
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
-NEW_FINDINGS = ("W279", "W353", "W614", "W615", "W642", "W842")
-"""The blocking findings that were no warnings in 1.0."""
+NEW_FINDINGS = ("W279", "W353", "W614", "W615", "W642", "W855")
+"""The blocking findings that were no warnings before."""
 RIGHT_DOUBTS = {"map.shaped": "number-or-code"}
 """Places of the stored buses, each with its doubt. This map tells the positions 1.1 and 1.10 apart."""
 STOPPED_COMMANDS = {"check", "run", "plan", "apply", "reload"}

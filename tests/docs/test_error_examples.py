@@ -73,6 +73,7 @@ WITHOUT = {
     "M780": "needs an analyser; tests/plugins/adapters/stream/astm/test_source.py has one",
     "M781": "needs a source; tests/plugins/adapters/mllp/test_source.py has one",
     "M820": "needs a megabyte; tests/engine/routing/test_variables.py has one",
+    **dict.fromkeys(("W610", "W842", "W910"), "reported as W615"),
     "W279": "needs a store; tests/admin/changes/test_late_renames.py has one",
     "W481": "needs a running bus; tests/admin/monitoring/test_notices.py has one",
     "W530": "needs a plugin; tests/config/lint/test_secret_names.py has one",

@@ -41,7 +41,9 @@ class Change:
         )
 
 
-CHANGES: list[Change] = []
+CHANGES: list[Change] = [
+    Change("an error beside its code counted as delivered", route="answer 20[02] error", was="^done"),
+]
 
 BROKEN_BY_0_5 = [
     Change("a code is taken for thousands", '^comma.*write "json"', r'^"\d{3}\.\d{3}"', "^done", "^quarantined"),
