@@ -24,6 +24,7 @@ from esb.engine.delivery.lane_context import DeliveryQueue, LaneContext
 from esb.engine.delivery.server_health import ServerHealth
 from esb.engine.delivery.servers import has_one_server
 from esb.engine.store.outbox import early_retries
+from esb.engine.store.outbox.facts import is_file_line
 from esb.engine.store.records import Settlement, StoredDelivery
 from esb.errors import StoreError, Throttled
 
@@ -169,7 +170,9 @@ class OutageMonitor:
         self._failures += 1
         if not self.is_open and self._applies_to(delivery, failure):
             self._failed_ids.add(id)
-            if len(self._failed_ids) >= OPEN_AFTER_DELIVERIES:
+            # Only the first row of an appended file is retried, so no further deliveries would fail.
+            stops_file = is_file_line(delivery.order_key) and len(delivery.numbers) >= OPEN_AFTER_DELIVERIES
+            if stops_file or len(self._failed_ids) >= OPEN_AFTER_DELIVERIES:
                 log.warning(
                     "target %s: circuit open. Only one retry at a time is sent, until the target works again",
                     self._target,

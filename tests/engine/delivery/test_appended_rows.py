@@ -83,6 +83,21 @@ async def test_rows_keep_their_order_through_an_outage_and_a_restart_r14(tmp_pat
 
 
 @pytest.mark.slow
+@pytest.mark.soak(ci_step=1)
+@pytest.mark.parametrize("way", ["parts", "single rows"])
+async def test_a_probe_finds_the_end_of_a_long_outage_although_only_one_row_is_retried(
+    tmp_path: Path, way: str
+) -> None:
+    file = block(tmp_path / "out" / "ledger.csv")
+    async with open_harness(config_text(way), folder=tmp_path, real=["ledger"]) as bus:
+        await send_rows(bus, range(30))
+        await bus.advance(170)
+        file.rmdir()
+        await bus.advance(12)
+        assert numbers_in(file) == list(range(30))
+
+
+@pytest.mark.slow
 async def test_a_file_that_cannot_be_written_holds_up_no_other_file(tmp_path: Path) -> None:
     blocked = block(tmp_path / "out" / "s0.csv")
     async with open_harness(config_text(name="{body.shop}.csv"), folder=tmp_path, real=["ledger"]) as bus:
