@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from functools import lru_cache
@@ -21,6 +22,8 @@ KEY: Final = "like"
 NOT_INHERITED: Final = frozenset({"was", "about", "off", "paused", "only_reads", "safe_to_repeat", "ask_first"})
 """The last three are promises about the requests of one target. For other requests they could lose or double a
 write."""
+_HOST: Final = re.compile(r"://(?:[^/@]*@)?([^/?]*)")
+_PORT: Final = re.compile(r":\d+(?=,|$)")
 
 
 class InheritedKeys:
@@ -79,6 +82,8 @@ class InheritedKeys:
         source_map = self._diagnostics.source_map
         kept = without_replaced_adapter(lent, own, "target", self._components)
         kept = {key: item for key, item in kept.items() if key not in NOT_INHERITED}
+        if kept.get("tls") is False and self._find_server({**kept, **own}) != self._find_server(lent):
+            del kept["tls"]  # it says that the way to the lender's host is trusted
         if not self._adapters(own):  # a path means the same folder as in the lender
             source_map.set_folder(("target", name), source_map.folder(("target", lender)))
         own = {key: item for key, item in own.items() if key in kept or key not in _taken_back(own, lent)}
@@ -86,6 +91,13 @@ class InheritedKeys:
         if kept.get(CONNECTION) and not self._adapters(kept):  # the adapter is not known yet: `false` is left for then
             kept = {key: item for key, item in kept.items() if own.get(key) is not False}
         return merge.apply(own, kept, ("target", name), ("target", lender), self._adapters(kept))
+
+    def _find_server(self, section: Mapping[str, Any]) -> list[str]:
+        """Returns the name of a target's connection, or else the host in its address."""
+        if section.get(CONNECTION):
+            return [str(section[CONNECTION])]
+        adapters = self._adapters(section)
+        return [_host_of(str(section.get(item.address_option or item.name) or section[item.name])) for item in adapters]
 
     def _adapters(self, value: Mapping[str, Any]) -> list[Component[Any]]:
         return [self._components["target", key] for key in value if ("target", key) in self._components]
@@ -133,6 +145,12 @@ class KeyMerge(msgspec.Struct, frozen=True):
         if isinstance(value, Mapping):
             for key, item in value.items():
                 self.record_origin(item, (*place, key), (*origin, key))
+
+
+def _host_of(address: str) -> str:
+    """Returns the host of a URL. Any other address only loses its port."""
+    url = _HOST.search(address)
+    return _PORT.sub("", url[1] if url else address).lower()
 
 
 def _taken_back(own: Mapping[str, Any], lent: Mapping[str, Any]) -> set[str]:

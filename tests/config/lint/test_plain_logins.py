@@ -210,6 +210,24 @@ async def test_the_answer_also_takes_back_inherited_certificates(tmp_path: Path)
     assert await asked_of(config) == []
 
 
+@pytest.mark.parametrize(
+    ("address", "is_asked"),
+    [
+        ('http = "POST http://b.example.org/a"', True),
+        ('connection = "other"', True),
+        ('http = "POST http://b.example.org/a", tls = false', False),
+        ('connection = "other", tls = false', False),
+        ('http = "PUT http://HOST:8080/b"', False),
+        ('about = "the same address"', False),
+    ],
+)
+async def test_like_passes_the_answer_on_only_for_the_same_host(address: str, is_asked: bool, tmp_path: Path) -> None:
+    lender = '[target.a]\nhttp = "POST http://HOST/a"\nauth = "token"\ntls = false\n'
+    connection = '[connection.other]\nhttp = "POST http://b.example.org"\n'
+    findings = await asked(tmp_path, lender + connection + target(f'like = "a", {address}'))
+    assert [list_answers(finding)[-1] for finding in findings] == (["tls = false"] if is_asked else [])
+
+
 async def test_the_address_in_a_wsdl_counts(tmp_path: Path) -> None:
     [finding] = await asked(tmp_path, target(SOAP))
     assert list_answers(finding) == ["tls = false"]
