@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import re
 from typing import Final
 
 from esb.config.model import Config
@@ -15,6 +16,9 @@ from esb.config.specs.targets import TargetSpec
 from esb.config.ways import BY_TARGETS, targets_of
 
 _WEEK_S: Final = 7 * 86400
+_PLACEHOLDER: Final = re.compile(r"\{([^{}]+)\}")
+_OWN_ID: Final = re.compile(r"(?<![\w.])(?:message\.id\b|uuid\()")
+_OWN_TIME: Final = re.compile(r"(?:string\()?(?:now|message\.accepted)\)?")
 
 
 def expects_repeats(route: RouteSpec) -> bool:
@@ -44,7 +48,14 @@ def graph_without_once(config: Config, age_s: float = 0.0) -> RouteGraph:
 
 def _stops_repeat(route: RouteSpec, age_s: float) -> bool:
     """Whether the route's `once` drops a duplicate that comes after `age_s` seconds."""
-    return bool(route.once or part_once(route)) and age_s <= route.once_for
+    keys = filter(None, (route.once, part_once(route)))
+    return age_s <= route.once_for and not all(map(differs_for_each_message, keys))
+
+
+def differs_for_each_message(key: str) -> bool:
+    """Whether a key always has the ID or the exact time of its message. After a `?` the ID may be a mere fallback."""
+    values = (value.strip() for value in _PLACEHOLDER.findall(key) if "?" not in value)
+    return any(_OWN_ID.search(value) or _OWN_TIME.fullmatch(value) for value in values)
 
 
 def find_doubling_targets(config: Config, route: RouteSpec, age_s: float = 0.0) -> list[TargetSpec]:

@@ -9,10 +9,16 @@ from msgspec.structs import replace
 
 from esb.config.lint.order_gaps import written_keys
 from esb.config.model import Config
-from esb.config.repeated_rows import expects_repeats, find_doubling_targets, graph_without_once, reads_files
+from esb.config.repeated_rows import (
+    differs_for_each_message,
+    expects_repeats,
+    find_doubling_targets,
+    graph_without_once,
+    reads_files,
+)
 from esb.config.route_graph import RouteGraph
 from esb.config.sections.overwrites import find_overwritten
-from esb.config.sections.part_keys import find_split, steps_before_split
+from esb.config.sections.part_keys import find_split, part_once, steps_before_split
 from esb.config.sections.stateful import joins_parts
 from esb.config.specs.components import Place, SourceSpec
 from esb.config.specs.routes import RouteSpec
@@ -103,6 +109,8 @@ def _repeats_in_each_run(source: SourceSpec) -> bool:
 
 def _describe(found: _Doubling, source: SourceSpec) -> str:
     route = f'route "{found.route.name}"'
+    if differs_for_each_message(part_once(found.route) or found.route.once or ""):
+        return f"{route}: its once differs for each message, so {found.target.name} can get the same items again"
     if _repeats_in_each_run(source):
         return f"{route}: each run of {source.component.name} can bring {found.target.name} the same items again"
     return f"{route}: if a file comes again, {found.target.name} can get its rows twice"

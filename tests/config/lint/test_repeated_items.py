@@ -39,6 +39,8 @@ def warns(source=FOLDER, steps='{ split = "rows" }', to="erp", more=""):
         {"source": EXPORT},
         {"source": POLL},
         {"more": 'once_for = "30d"'},
+        {"more": 'once = "{message.id}"'},
+        {"steps": '{ split = "rows", once = "{uuid()}" }'},
         {"to": "route:next", "more": NEXT},
         {"to": "topic:t", "more": NEXT.replace("route = true", 'topic = "t"')},
         {"to": "route:next", "steps": '{ log = "a" }', "more": NEXT + 'do = [{ read = "json" }, { split = "body" }]'},
@@ -59,6 +61,7 @@ def test_rows_that_can_arrive_twice_get_a_warning(job):
         {"steps": '{ split = "rows" }, { gather = "split" }'},
         {"more": 'once = "{body.id}"'},
         {"more": 'once = "{source.sha256}"'},
+        {"more": 'once = "{source.?sha256.orValue(message.id)}"'},
         {"more": 'once_for = "12h"'},
         {"to": "route:next", "more": NEXT + 'once = "{body.id}"\ndo = [{ read = "json" }]'},
         {"to": "put", "steps": '{ tap = "erp" }, { split = "rows" }'},
@@ -90,6 +93,9 @@ def count_findings(source, target, more="", defaults=""):
         (ITEMS + ', state = { last = "body.last" }', POST),
         (POLL.replace("orders", "orders?since={state.since}") + ", start = { since = 1 }", POST),
         (POLL.replace("orders", "orders?state=open") + ', state = { last = "body.last" }', POST),
+        (ITEMS, POST, 'once = "{body.id}-{sha256(message.id)}"'),
+        (ITEMS, POST, 'once = "{body.id} {now}"'),
+        (ITEMS + ', once = "{string(message.accepted)}"', POST),
         (POLL, POST),
         (EXPORT, TABLE),
     ],
@@ -103,6 +109,8 @@ def test_a_source_that_repeats_in_each_run_is_asked_about_before_a_target_that_a
     [
         (ITEMS, POST + "safe_to_repeat = true"),
         (ITEMS, POST, 'once = "{body.id}"'),
+        (ITEMS, POST, 'once = "{body.message.id}-{body.uuid}-{body.now}"'),
+        (ITEMS, POST, """once = '{body.id} {today} {formatDate(now, "%H")}'"""),
         (ITEMS, POST, 'once_for = "1h"'),
         (ITEMS + ', once = "{body.id}"', POST),
         (ITEMS, TABLE + 'upsert = "id"'),
@@ -120,3 +128,10 @@ def test_a_source_that_repeats_in_each_run_is_asked_about_before_a_target_that_a
 )
 def test_a_position_a_key_or_a_target_that_overwrites_needs_no_line(job):
     assert count_findings(*job) == 0
+
+
+def test_the_finding_says_why_a_written_once_does_not_count():
+    route = f'[route.a]\nfrom = {{ {ITEMS} }}\nonce = "{{message.id}}"\nto = ["erp"]'
+    problems = found(f'esb = 2\ndefaults.owner = "it"\n{TARGETS}{route}')
+    [finding] = [problem for problem in problems if problem.code == "W954"]
+    assert "its once differs for each message" in finding.message
