@@ -55,7 +55,13 @@ Hit = tuple[int, int, Origin]
 _WORD: Final = re.compile(r"@?[\w:-]+")
 _OWN_FIELD: Final = re.compile(rf"(?<![\w.])(?:source\.(?:{'|'.join(sorted(SOURCE_FACTS))})|message\.\w+)\b")
 """A field in an expression that esb has filled, not the sender."""
-_ROOT_OR_CHOICE: Final = re.compile(r"""^body(?=[.\[])|\[(?:\d+|@?\w+!?=[^]]*)\]""")
+_ROOT_OR_CHOICE: Final = re.compile(r"""^body(?=[.\[]|$)|\[(?:\d+|@?\w+!?=[^]]*)\]""")
+_BODY_PATH: Final = re.compile(r"(?<![\w./-])body\b(?:\.\??[\w@]++(?!\()|\[[^]]*\])*+")
+"""A path in an expression, without the name of a method behind it."""
+_NOT_WHOLE: Final = re.compile(
+    rf"""\b(?:size|has)\({_BODY_PATH.pattern}|{_BODY_PATH.pattern}\.size\(|\w\({_BODY_PATH.pattern}, *["']"""
+)
+"""A path that is only counted or tested, or from which a function such as `hl7` selects a field."""
 _SCHEME: Final = re.compile(r"\b(Bearer|Basic)(\s+)[A-Za-z0-9+/=._~-]{8,}", re.IGNORECASE)
 _ALIAS: Final = re.compile(r"\*\*\*|(?:pii|phi|pci|secret|hidden):[0-9a-f]{8}|VALUE`")
 """A replacement, or the placeholder at the end of a command in an advice."""
@@ -69,9 +75,18 @@ def _fold(text: str) -> str:
     return fold_signs(text).replace("İ", "i").replace("ς", "σ").lower()
 
 
-def _list_names(path: str) -> set[str]:
+def _list_names(path: str) -> list[str]:
     """The names of the fields in a path, in lower case."""
-    return set(re.findall(r"\w+", _ROOT_OR_CHOICE.sub(" ", path.lower())))
+    return re.findall(r"\w+", _ROOT_OR_CHOICE.sub(" ", path.lower()))
+
+
+def _reads_path(expression: str, path: str) -> bool:
+    """Whether an expression has all names of a path, or reads a whole map or list that contains it."""
+    names = _list_names(path)
+    if set(names or ["body"]) <= set(re.findall(r"\w+", expression.lower())):
+        return True
+    wholes = map(_list_names, _BODY_PATH.findall(_NOT_WHOLE.sub(" ", expression)))
+    return any(names[: len(whole)] == whole for whole in wholes)
 
 
 def _most_similar(values: Sequence[str], text: str) -> tuple[int, str]:
@@ -200,14 +215,13 @@ class Mask:
     def hidden_field_in(self, expression: str, route: str = "") -> str | None:
         """The first hidden field that an expression names; None when there is none.
 
-        For an expression of a `route` it is `PROTECTED_FIELD` if the expression has all names of a protected path.
+        For an expression of a `route` it is `PROTECTED_FIELD` if the expression reads a protected path.
         """
         text = _OWN_FIELD.sub("", expression)
         hidden = next((word for word in _WORD.findall(text) if self.hides(word)), None)
         if hidden is not None or route not in self._protected:
             return hidden
-        names = set(re.findall(r"\w+", text.lower()))
-        is_protected = any(_list_names(path) <= names for path in self._protected[route])
+        is_protected = any(_reads_path(text, path) for path in self._protected[route])
         return PROTECTED_FIELD if is_protected else None
 
     def with_values_of(self, *bodies: Any, source: Mapping[str, Any] = {}) -> Mask:
