@@ -6,7 +6,10 @@ So would the right spelling of that condition for an empty list, which is theref
 
 from __future__ import annotations
 
+import json
+import re
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from itertools import pairwise
 from typing import Any, Final
 
@@ -39,6 +42,9 @@ _NEGATING: Final = ("NOT", "NOT IN", "EXCEPT", "MINUS")
 _UNEQUAL: Final = ("<>", "!=", "NOT LIKE", "NOT ILIKE")
 _AFTER_CONDITION: Final = ("AND", "OR", "THEN", "WHERE", "RETURNING", "UNION", ",", "INSERT", "UPDATE", "DELETE")
 _READS_JSON: Final = frozenset(("->", "->>", "#>", "#>>", "JSON", "JSONB"))
+_JSON_PATH: Final = re.compile(r"'\$((?:\.\w+(?=[.\[']))*)")
+"""The plain names at the start of a path such as `'$.order.lines[*]'`."""
+_FIELD: Final = re.compile(r"->>? '([^\W\d]\w*)'|#>>? '\{(\w+(?:,\w+)*)\}'")
 
 
 class Comparison(Struct, frozen=True):
@@ -84,15 +90,16 @@ class ListGuard(Struct, frozen=True):
 
 class ExclusionGuard(Struct, frozen=True):
     """Checks the list of a statement that changes the rows which are not in it. With `is_null_empty` null and an
-    empty text would match every row too.
+    empty text would match every row too. `path` leads to the list, if the field is a document around it.
     """
 
     field: str
     is_null_empty: bool
+    path: tuple[str, ...] = ()
 
     def check(self, row: Mapping[str, Any]) -> None:
         """Parks the delivery if the list is empty."""
-        value = row[self.field]
+        value = _find_list(row[self.field], self.path)
         if value in ("[]", "{}") or (value in (None, "") and self.is_null_empty):
             value = []
         if isinstance(value, dict | list) and has_vanished(len(value)):
@@ -101,6 +108,17 @@ class ExclusionGuard(Struct, frozen=True):
                 "check whether the sender has lost its data",
                 is_notice=True,
             )
+
+
+def _find_list(value: Any, path: Sequence[str]) -> Any:
+    """Returns the value at a path of a document, which may be JSON text. A missing list is an empty one."""
+    if path and isinstance(value, str):
+        with suppress(ValueError, RecursionError):  # the database refuses such a text
+            value = json.loads(value)
+    for name in path:
+        if isinstance(value, dict):
+            value = [] if value.get(name) is None else value[name]
+    return value
 
 
 type Guard = ListGuard | ExclusionGuard
@@ -134,10 +152,13 @@ async def read_list_guards(
 def _exclusion_guards(sql: str, kind: Kind, names: Sequence[str]) -> Iterator[ExclusionGuard]:
     excluded = find_exclusions(sql, kind)
     unpacked = set(_unpacked_parameters(nodes_of(sql, kind)))
+    paths = find_list_paths(sql, kind)
     for number in sorted(excluded):
         field = names[number]
         has_own_test = any(name == field and other not in excluded for other, name in enumerate(names))
-        yield ExclusionGuard(field, is_null_empty=number in unpacked and not has_own_test)
+        path = paths.get(number, ())
+        is_unpacked = number in unpacked or bool(path)
+        yield ExclusionGuard(field, is_null_empty=is_unpacked and not has_own_test, path=path)
 
 
 def _takes_list(parameter: Column) -> bool:
@@ -209,6 +230,40 @@ def _unpacked_parameters(nodes: list[Node]) -> Iterator[int]:
         if before.word.startswith((*_UNPACKING, *_SPLITTING)):
             yield from (argument.number for argument in node.inner if argument.text == PARAMETER)
         yield from _unpacked_parameters(node.inner)
+
+
+def find_list_paths(sql: str, kind: Kind) -> dict[int, tuple[str, ...]]:
+    """Finds, by the number of a parameter, the path of the list inside it that a function turns into rows."""
+    return dict(_list_paths(_with_whole_signs(nodes_of(sql, kind))))
+
+
+def _list_paths(nodes: list[Node]) -> Iterator[tuple[int, tuple[str, ...]]]:
+    for before, node in pairwise([Node(""), *nodes]):
+        if before.word.startswith(_UNPACKING):
+            arguments = list(_flattened(node.inner))
+            numbers = [argument.number for argument in arguments if argument.text == PARAMETER]
+            if len(numbers) == 1:
+                yield numbers[0], _path_in([argument.text for argument in arguments])
+        yield from _list_paths(node.inner)
+
+
+def _flattened(nodes: list[Node]) -> Iterator[Node]:
+    for node in nodes:
+        yield node
+        yield from _flattened(node.inner)
+
+
+def _path_in(tokens: Sequence[str]) -> tuple[str, ...]:
+    """Returns the names that `->`, `#>` and the first JSON path select in the arguments of a function."""
+    names: list[str] = []
+    for before, token in pairwise(tokens):
+        if path := _JSON_PATH.match(token):
+            return (*names, *path[1].split(".")[1:])
+        if field := _FIELD.fullmatch(f"{before} {token}"):
+            names += (field[1] or field[2]).split(",")
+        elif before in ("->", "->>", "#>", "#>>"):
+            break
+    return tuple(names)
 
 
 def _with_whole_signs(nodes: list[Node]) -> list[Node]:

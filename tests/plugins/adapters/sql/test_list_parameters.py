@@ -4,7 +4,7 @@ import re
 from contextlib import suppress
 
 import pytest
-from esb_plugins.adapters.sql.list_parameters import find_comparisons, find_exclusions
+from esb_plugins.adapters.sql.list_parameters import find_comparisons, find_exclusions, find_list_paths
 from esb_plugins.adapters.sql.statements import bind_names
 from support.file_bus import file_bus
 from support.servers.databases import mariadb_server, postgresql_server
@@ -102,6 +102,35 @@ async def test_null_is_parked_where_it_would_match_every_row(db):
     assert await doubts_of(db, f"{statement} AND :x <> ''", None) == []
     assert await doubts_of(db, "DELETE FROM t WHERE n = 0 AND NOT sku = hex(:x)", None) == []
     assert numbers(db) == ["1", "2", "3"]
+
+
+@pytest.mark.parametrize(
+    "items", ["json_each(:x, '$.a.skus')", "json_each(json_extract(:x, '$.a.skus'))", "json_each(:x -> 'a' -> 'skus')"]
+)
+async def test_an_empty_or_missing_list_inside_a_document_is_parked(db, items):
+    statement = f"DELETE FROM t WHERE sku NOT IN (SELECT value FROM {items})"
+    for document in ({"a": {"skus": []}}, {"a": {"n": 1}}, {"n": 1}, '{"a": {"skus": []}}'):
+        assert await doubts_of(db, statement, document) == ["empty-list"], document
+    assert numbers(db) == ["1", "2", "3"]
+    assert await doubts_of(db, statement, {"a": {"skus": ["A"], "notes": []}}) == []
+    assert numbers(db) == ["1"]
+
+
+@pytest.mark.parametrize(
+    ("items", "path"),
+    [
+        ("jsonb_array_elements_text(:x::jsonb -> 'skus')", ("skus",)),
+        ("json_array_elements(CAST(:x AS json) #> '{a,skus}')", ("a", "skus")),
+        ("JSON_TABLE(:x, '$.rows[*].sku' COLUMNS (v text PATH '$.v')) j", ("rows",)),
+        ("JSON_TABLE(:x, '$[*]' COLUMNS (v text PATH '$.sku')) j", ()),
+        ("OPENJSON(:x) WITH (v text '$.sku')", ()),
+        ("json_each(:x, '$.old-skus')", ()),
+        ("json_each(COALESCE(:x, '[]')) WHERE value ->> 'sku' = sku", ()),
+    ],
+)
+def test_the_path_of_a_list_inside_a_document_is_found_in_each_dialect(items, path):
+    sql = bind_names(f"DELETE FROM t WHERE sku NOT IN (SELECT v FROM {items})", "postgresql")[0]
+    assert find_list_paths(sql, "postgresql") == {0: path}
 
 
 @pytest.mark.parametrize(
