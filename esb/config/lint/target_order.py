@@ -59,6 +59,11 @@ def find_hold_gaps(config: Config, ordered: Container[str]) -> Iterator[OrderGap
             yield OrderGap(name, target, way, None, f'route "{name}": {fault}', route.place)
 
 
+def find_sharing_routes(config: Config) -> Container[str]:
+    """Returns the routes whose messages wait in the line before their ordered targets."""
+    return _find_ways(config, {name for name, route in config.routes.items() if has_order(route)})
+
+
 def _find_ways(config: Config, ordered: Container[str]) -> dict[str, list[Way]]:
     """Returns the ways to ordered targets for each route in which nothing else keeps or waives their order."""
     if not any(target.keeps_order for target in config.targets.values()):
@@ -91,7 +96,7 @@ def _may_share_line(config: Config, graph: RouteGraph, route: RouteSpec, ways: S
     Its turn lasts until its deliveries end. So it must not lead to or come from another route, which might wait for it.
     """
     is_alone = not graph.following(route.name) and graph.feeding([route.name]) == {route.name}
-    if not is_alone or _find_stop(route) is not None or not all(_has_written_order(target) for target, _ in ways):
+    if not is_alone or _find_stop(route) is not None or not all(has_written_order(target) for target, _ in ways):
         return False
     return route.order_by == _find_key(config, route, ways)
 
@@ -151,9 +156,9 @@ def _list_groups(
 def _needs_order(routes: Sequence[RouteSpec], targets: Sequence[TargetSpec], ordered: Container[str]) -> bool:
     """Whether a message of these routes can wait before their targets, and nothing else keeps later ones behind it."""
     if len(routes) == 1:
-        return routes[0].name not in ordered and any(map(_has_written_order, targets))
+        return routes[0].name not in ordered and any(map(has_written_order, targets))
     is_slow = any(route.name in ordered or find_split(route) for route in routes)
-    return is_slow or any(map(_has_written_order, targets))
+    return is_slow or any(map(has_written_order, targets))
 
 
 def _order_of(config: Config, route: RouteSpec, ways: Sequence[Way], group: tuple[str, ...]) -> TargetOrder:
@@ -171,15 +176,18 @@ def _order_of(config: Config, route: RouteSpec, ways: Sequence[Way], group: tupl
     )
 
 
-def _has_written_order(target: TargetSpec) -> bool:
+def has_written_order(target: TargetSpec) -> bool:
     return target.order_by is not None and not target.has_default_order
 
 
 def _list_blocking(route: RouteSpec, ways: Sequence[Way]) -> list[Way]:
     """Returns the ways to the targets at which a held message of this route blocks its key, as a dead letter does."""
-    if route.when_stuck == "skip":
-        return []
-    return [(target, way) for target, way in ways if _has_written_order(target) and target.when_stuck != "skip"]
+    return [(target, way) for target, way in ways if blocks_at(route, target)]
+
+
+def blocks_at(route: RouteSpec, target: TargetSpec) -> bool:
+    """Whether a held message of this route is meant to block its key at this target."""
+    return has_written_order(target) and "skip" not in (route.when_stuck, target.when_stuck)
 
 
 def _can_hold(route: RouteSpec, ways: Sequence[Way]) -> bool:

@@ -261,3 +261,9 @@ async def test_a_held_message_that_is_sent_anyway_arrives_under_its_own_id(spool
         await admin(harness, "/held/{kind}/release", kind="quarantine", all=True)
     assert spool.result == ("a a", 0)
     assert len({taken.id for taken in harness.targets["out"].taken}) == 2
+
+
+async def test_a_returned_message_that_is_held_holds_up_no_later_one(spool, tmp_path):
+    async with spool.bus(tmp_path, route='order_by = "all"'):
+        await spool.play("a | a* b, c")
+    assert spool.result == ("a b c", 1)

@@ -28,8 +28,10 @@ SWEPT_LINES = 200
 """Lines that one round of the maintenance checks."""
 
 _JOIN = """INSERT INTO turn (line, key, message, mode) SELECT ?, ?, id, ? FROM message WHERE id = ?
-AND cause <> 'duplicate' AND (stage <> '' OR fingerprint IS NOT NULL) ON CONFLICT DO NOTHING"""
-"""The commit may have found that a message is a repeat. A released message keeps the position that it has."""
+AND cause <> 'duplicate' AND NOT (cause = 'returned' AND stage = '')
+AND (stage <> '' OR fingerprint IS NOT NULL) ON CONFLICT DO NOTHING"""
+"""The commit may have found that a message is a repeat, or have held it as a possible one: the original has the place.
+A released message keeps the position that it has."""
 _IN_A_LINE = "SELECT message FROM turn WHERE message IN (SELECT value FROM json_each(?))"
 _LEAVE_OTHER_LINE = "DELETE FROM turn WHERE message = ? AND (line <> ? OR key <> ?) RETURNING line, key"
 _LINES_OF = """WITH RECURSIVE up (id) AS (SELECT value FROM json_each(?)
