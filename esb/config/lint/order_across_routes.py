@@ -22,6 +22,9 @@ from esb.config.ways import ways_of
 from esb.groups import group_pairs
 from esb.message.topic_names import TOPIC_PREFIX
 
+Visit = tuple[str, str, bool]
+"""A subscriber that has been followed, the `guard` of the way to its topic, and whether that way can hold a message."""
+
 
 class Leg(Struct, frozen=True):
     """The way from the route with a source or a subscription to the next topic or target, which `end` names."""
@@ -49,12 +52,12 @@ def list_feeds(config: Config) -> dict[str, list[Feed]]:
     if not any(map(_is_ordered, config.targets.values())):
         return {}
     graph = RouteGraph(config.routes)
-    feeds = []
+    feeds: list[Feed] = []
     for route in config.routes.values():
         is_subscriber = all("subscription" in source.traits for source in route.sources)
         is_start = bool(route.sources) and not (is_subscriber and graph.feeding([route.name]) != {route.name})
         if is_start and route.name not in config.rows:
-            feeds += _follow(config, graph, route, (), {route.name})
+            feeds += _follow(config, graph, route, (), set())
     return group_pairs((feed.target.name, feed) for feed in feeds)
 
 
@@ -63,9 +66,9 @@ def _is_ordered(target: TargetSpec) -> bool:
 
 
 def _follow(
-    config: Config, graph: RouteGraph, route: RouteSpec, before: tuple[Leg, ...], seen: set[str]
+    config: Config, graph: RouteGraph, route: RouteSpec, before: tuple[Leg, ...], seen: set[Visit]
 ) -> Iterator[Feed]:
-    """Yields the feeds that go on in this route after the legs `before`. Each subscriber is followed once."""
+    """Yields the feeds that go on in this route after the legs `before`."""
     for name, way in list_ways(config, route):
         is_waived = bool(way.guard) and config.routes[way.guard].is_unordered
         is_gathered = any(holds_messages(step) and not sorts_messages(step) for step in way.steps)
@@ -76,8 +79,9 @@ def _follow(
             yield Feed(config.targets[name], legs)
         elif name.startswith(TOPIC_PREFIX):
             for subscriber in graph.subscribers(name.removeprefix(TOPIC_PREFIX)):
-                if subscriber not in seen and subscriber not in config.rows:
-                    seen.add(subscriber)
+                visit = (subscriber, way.guard, _can_hold(config, legs[-1]))
+                if visit not in seen and subscriber not in config.rows:
+                    seen.add(visit)
                     yield from _follow(config, graph, config.routes[subscriber], legs, seen)
 
 
@@ -136,7 +140,7 @@ def find_separate_orders(config: Config, feeds_of: Sequence[Sequence[Feed]]) -> 
     target do not see them. `feeds_of` has the feeds of each target.
     """
     shared = [feeds for feeds in feeds_of if len({feed.routes for feed in feeds}) > 1]
-    sharing = find_sharing_routes(config) if shared else ()
+    sharing: Container[str] = find_sharing_routes(config) if shared else ()
     faults = {}
     for feeds in shared:
         for feed in feeds:

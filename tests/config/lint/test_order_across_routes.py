@@ -54,6 +54,10 @@ HELD_BEFORE_TOPIC = {
     "an ordered subscriber": PUBLISHER + subscriber(keys=KEY),
     "in a further route": route("r", "route:next") + inner("topic:t", FAILS) + subscriber(),
     "before an ordered route": route("r", "route:next", FAILS) + inner("topic:t", keys=KEY) + subscriber(),
+    "the second way to a subscriber": (
+        route("r", "topic:t.a").replace('.a"]', f'.a", {{ target = "topic:t", do = [{FAILS}] }}]')
+        + route("sub", "shop", source='topic = "#"')
+    ),
     "two topics": PUBLISHER + subscriber("topic:u") + route("last", "shop", source='topic = "u"'),
     "the key of the topic": '[topic.t]\npartition_by = "{body.id}"\n' + PUBLISHER + subscriber(),
 }
