@@ -22,9 +22,9 @@ from esb.testing.harness import open_harness
 
 PEERS = ROOT / "benchmarks" / "peers"
 MESSAGES = 2000
-MAX_CALLS = 219
+MAX_CALLS = 230
 """A feature that a route does not use must cost its messages nothing."""
-MAX_CONVERSION_CALLS = {"order_to_json": 1790, "order_to_xml": 630, "wide_csv": 2625}
+MAX_CONVERSION_CALLS = {"order_to_json": 1790, "order_to_xml": 660, "wide_csv": 2625}
 """For reading, the map and writing, with the calls in libraries. `order_from_queue` has the steps of the first job."""
 WARM_DOCUMENTS = range(8)
 COUNTED_DOCUMENTS = range(8, 16)

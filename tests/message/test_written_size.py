@@ -79,6 +79,12 @@ def test_one_large_item_is_neither_taken_for_all_nor_missed() -> None:
         refuse_large_tree(xml_codec(), {"r": [small[0], HUGE["items"], *small]})
 
 
+@pytest.mark.parametrize("names", ["fields", "items"])
+def test_a_huge_tree_of_a_small_message_is_refused_too(names: str) -> None:
+    with pytest.raises(EncodeError, match="500MB"):
+        refuse_large_tree(json_codec() if names == "fields" else xml_codec(), HUGE[names], received=b"{}")
+
+
 def test_a_large_message_may_have_a_larger_result() -> None:
     assert (write_limit(b"{}"), write_limit(bytes(20_000_000))) == (128_000_000, 200_000_000)
 

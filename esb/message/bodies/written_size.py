@@ -19,6 +19,9 @@ MAX_GROWTH: Final = 10
 """A larger body may be written if it is at most so many times as large as the received one."""
 SAMPLE_ITEMS: Final = 32
 """A first estimate reads about so many items of a long list."""
+SMALL_BODY_BYTES: Final = 50_000
+FEW_ITEMS: Final = 2
+"""For a small received body, so many items are enough. One odd item of it cannot fill the memory."""
 _REMEDY: Final = "Split the message directly after its read. For a step write you can also raise max_size"
 
 
@@ -47,19 +50,25 @@ def refuse_large_body(size: int, limit: int = MAX_WRITTEN_BYTES) -> None:
 
 
 def refuse_large_tree(
-    codec: object, tree: Any, limit: int = MAX_WRITTEN_BYTES, is_omitted: Callable[[Any], bool] | None = None
+    codec: object,
+    tree: Any,
+    limit: int = MAX_WRITTEN_BYTES,
+    is_omitted: Callable[[Any], bool] | None = None,
+    received: bytes = b"",
 ) -> None:
     """Raises EncodeError M215 if the codec would certainly write more than `limit` bytes for a tree.
 
-    `is_omitted` tells the values whose fields are not written.
+    `is_omitted` tells the values whose fields are not written. The estimate is shorter if the tree is made of
+    a small `received` body.
     """
     rule: WrittenSize = getattr(codec, "written_size", None) or _ONLY_TEXTS
     if rule.row_bytes:
         rows = tree.get("rows") if type(tree) is dict else tree
         refuse_large_body(rule.row_bytes * len(rows) if type(rows) is list else 0, limit)
+    samples = FEW_ITEMS if 0 < len(received) <= SMALL_BODY_BYTES else SAMPLE_ITEMS
     try:
-        estimate = _Meter(rule.names, limit, is_omitted, takes_samples=True).measure_value(tree)
-        if estimate > limit and _Meter(rule.names, limit, is_omitted, takes_samples=False).measure_value(tree) > limit:
+        estimate = _Meter(rule.names, limit, is_omitted, samples).measure_value(tree)
+        if estimate > limit and _Meter(rule.names, limit, is_omitted, samples=0).measure_value(tree) > limit:
             refuse_large_body(estimate, limit)
     except RecursionError, TypeError:
         return  # the codec names the fault of a tree that is too deep, or has names that are no texts
@@ -81,7 +90,8 @@ class _Meter(Struct, frozen=True):
     names: str
     enough: int
     is_omitted: Callable[[Any], bool] | None
-    takes_samples: bool
+    samples: int
+    """The items that it reads of a long list. With 0 it reads all."""
 
     def measure_value(self, value: Any) -> int:
         if type(value) is dict:
@@ -98,15 +108,19 @@ class _Meter(Struct, frozen=True):
             kind = type(value)
             if kind is str:
                 size += len(value)
-            elif kind is list and self.names == "items":
-                size += self._measure_items(value) + len(name) * (len(value) - 1)
-            elif kind is not int:
-                size += self.measure_value(value)
+            elif kind is dict:
+                size += self._measure_fields(value)
+            elif kind is list:
+                size += self._measure_items(value)
+                if self.names == "items":
+                    size += len(name) * (len(value) - 1)
+            elif isinstance(value, (str, bytes)):
+                size += len(value)
         return size
 
     def _measure_items(self, items: Sequence[Any]) -> int:
-        step = len(items) // SAMPLE_ITEMS if self.takes_samples else 1
-        if step > 1 and self.names == "items" and _has_inner_levels(items):
+        step = len(items) // self.samples if self.samples else 1
+        if step > 1 and self.names == "items" and self.samples > FEW_ITEMS and _has_inner_levels(items):
             step = 1  # one item with a long name above a list can multiply the size
         sample = items[::step] if step > 1 else items
         size = 0
