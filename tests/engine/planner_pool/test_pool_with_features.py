@@ -135,7 +135,7 @@ async def test_the_batches_of_a_queue_are_accepted_in_their_order(broker, tmp_pa
     bodies[150] = b"{"
     await amqp_bus.publish(broker, queue)
     await amqp_bus.publish_without_ids(broker, queue, bodies)
-    text = amqp_bus.source(broker, queue, rest=STEPS).replace("[route", 'order_by = "all"\n[route')
+    text = amqp_bus.source(broker, queue, rest=STEPS).replace("[route", 'order_by = "all"\nwhen_stuck = "skip"\n[route')
     async with amqp_bus.running(tmp_path, text) as (bus, doubles):
         await until(lambda: len(doubles["erp"].bodies) == 299)
         assert list_made(doubles["erp"]) == [2 * number for number in range(300) if number != 150]
