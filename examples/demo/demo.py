@@ -239,8 +239,8 @@ class Demo:
             status = self.status()
             return bool(status) and sum(target["waiting"] for target in status["targets"]) == 0
 
-        self.wait(done, "every delivery to have its outcome")
         self.wait(lambda: (ROOM / "drop" / "done" / "branch-7.csv").exists(), "the file to be done")
+        self.wait(done, "every delivery to have its outcome")
 
     def count_orders(self) -> None:
         lines = [line for file in (ROOM / "archive").glob("*.jsonl") for line in file.read_text().splitlines()]

@@ -13,7 +13,7 @@ from uuid import uuid4
 import pytest
 from support.bus_process import ESB, BusProcess, typed
 from support.http_peer import answer, peer
-from support.releases import LAST_RELEASE, LAST_VERSION, unpack_release
+from support.releases import LAST_RELEASE, LAST_VERSION, RELEASE_1_0, unpack_release
 from support.servers.rabbit import Rabbit
 from support.waiting import until
 
@@ -212,7 +212,9 @@ to = ["erp"]
 
 
 @pytest.mark.timeout(300)
-async def test_an_upgrade_that_would_move_a_home_is_refused(broker: Rabbit, old_source: Path, tmp_path: Path) -> None:
+async def test_an_upgrade_from_1_0_that_would_move_a_home_is_refused(broker: Rabbit, tmp_path: Path) -> None:
+    (tmp_path / "source").mkdir()
+    old_source = unpack_release(RELEASE_1_0, "1.0.0", tmp_path / "source")
     config = TWO_HOMES.format(group=f"g{uuid4().hex[:8]}")
     old = make_node(tmp_path / "old", config, broker, old_source)
     async with old.running():
