@@ -105,6 +105,8 @@ ENDS = {
     "esb messages replay ID": 1,
     "esb messages replay --group NAME": 1,
     "esb resume notice NAME": 1,
+    "esb resume lookup NAME": 2,
+    "esb resume lookup products": 2,
     "esb held waive ID --rule PLACE --why REASON": 1,
     'esb pause connection erp --reason "upgrade"': 2,
     "esb pause connection NAME --reason WHY": 2,

@@ -53,7 +53,7 @@ def routes_for(kind: Kind, chance: Random, splits: int) -> list[str]:
 def config_of(routes: Sequence[str]) -> str:
     """Each route stands in it twice: as it is, and as one that can stream."""
     text = 'esb = 2\n[defaults]\nowner = "tests@example.org"\n[map.local]\nx = "local.x"\n'
-    text += '[target.erp]\nmemory = "erp"\norder_by = "all"\n'
+    text += '[target.erp]\nmemory = "erp"\norder_by = "all"\nwhen_stuck = "skip"\n'
     for at, value in enumerate(OF_PARTS):
         text += f'[map.part{at}]\nbody = "body"\nseen = "{value}"\nfoot = "default(source.foot, [])"\n'
     for at, steps in enumerate(routes):
