@@ -137,7 +137,9 @@ def _describe_answer(answer: object) -> object:
 
 
 def _is_result(record: logging.LogRecord) -> bool:
-    return record.levelno >= logging.WARNING and "blocked the event loop" not in record.getMessage()
+    """A busy machine blocks the loop, and the task of a closed source reports its pause at any time."""
+    is_incidental = any(words in record.getMessage() for words in ("blocked the event loop", "paused: in a test"))
+    return record.levelno >= logging.WARNING and not is_incidental
 
 
 def _is_count(metric: str) -> bool:
