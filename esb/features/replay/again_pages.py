@@ -143,6 +143,8 @@ class AgainSelection(Struct, frozen=True, kw_only=True):
         if gaps_of(found).get("absent") or gaps_of(found).get("alone"):
             raise BadRequest("a worker or node does not respond, so that the list would not be complete")
         is_cut = sum(found["wrong"].values()) > len(found["findings"]) if only else _lacks_findings(found)
+        if is_cut and not (found["findings"] or found["after"]):
+            raise Forbidden("the list tells values of the messages, so it needs the right to see payloads")
         if (is_cut or len(found["findings"]) > MAX_EXAMPLES) and not _sees_all(page_request):
             raise Forbidden("the whole list needs the role viewer, or the right to see payloads")
         if found["after"] or is_cut:

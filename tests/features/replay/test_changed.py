@@ -104,7 +104,7 @@ async def test_an_editor_sees_the_number_and_five_messages_and_gets_no_download_
         address = "/ui/tables/plants.csv/messages"
         page = await (await tables.client.get(f"{address}?mistake=1", headers=bearer("edda"))).text()
         assert ("Process 6 messages again" in page, "order 4" in page, "order 5" in page) == (True, True, False)
-        for user, status in (("edda", 403), ("otto", 200)):
+        for user, status in (("edda", 403), ("otto", 403), ("ada", 200)):
             response = await tables.client.get(f"{address}/download?change={change}", headers=bearer(user))
             assert response.status == status
 
