@@ -286,8 +286,8 @@ def explain_turn(accepted: float, holder: str, unfinished: MessageRow) -> WaitRe
     state = unfinished.state if unfinished.uid == holder else f"its message {unfinished.uid} is {unfinished.state}"
     is_list = Stage.parse(unfinished.stage).kind == "split"
     why = f"waiting for message {holder} ({state}), {'which is being split' if is_list else 'with the same order key'}"
-    noun = "held" if unfinished.state in ("quarantined", "unmatched") else "messages"
-    command = f"esb {noun} show {unfinished.uid}"
+    is_held = unfinished.state in ("quarantined", "unmatched")
+    command = f"esb held show {unfinished.uid}" if is_held else f"esb messages show {unfinished.uid}"
     advice = "shows what it waits for" if unfinished.state == "open" else "shows how to release or discard it"
     return WaitReason(why, accepted, None, f"{command} {advice}", command)
 
