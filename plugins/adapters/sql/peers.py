@@ -32,6 +32,7 @@ _NO_ROWS: Final = (b"\x01", b"\x03def\0\0\0\x01a\0\x0c" + struct.pack("<HIBHB2x"
 """An empty result with one column of text: the target learns no types of the procedure."""
 _SELECT_ID = 1
 _OTHER_ID = 2
+_SET_ID = 3
 _REFUSALS: Final = {
     "no": b"\xff" + struct.pack("<H", 1062) + b"#23000a constraint has failed",
     "later": b"\xff" + struct.pack("<H", 1213) + b"#40001a deadlock was found",
@@ -83,6 +84,9 @@ async def _serve(script: Script, reader: asyncio.StreamReader, writer: asyncio.S
         if packet.startswith(_EXECUTE + struct.pack("<I", _SELECT_ID)):
             send(head[3] + 1, *_NO_ROWS)
             continue
+        if packet.startswith(_EXECUTE + struct.pack("<I", _SET_ID)):
+            send(head[3] + 1, _OK)
+            continue
         move = await next_move(script, rows) if packet == _QUERY + b"COMMIT" and rows else "yes"
         rows = rows + packet if packet.startswith(_EXECUTE) else b"" if packet.startswith(_QUERY) else rows
         if move == "close":
@@ -94,8 +98,10 @@ async def _serve(script: Script, reader: asyncio.StreamReader, writer: asyncio.S
 def _prepared(statement: bytes) -> list[bytes]:
     """Returns the packets with which the mock MariaDB server answers the preparation of a statement.
 
-    The statement must have at least one parameter.
+    Each statement but a SET must have at least one parameter.
     """
+    if statement.startswith(_PREPARE + b"SET"):
+        return [struct.pack("<xIHHxH", _SET_ID, 0, 0, 0)]
     count = statement.count(b"?")
     number = _SELECT_ID if statement.startswith(_PREPARE + b"SELECT") else _OTHER_ID
     return [struct.pack("<xIHHxH", number, 0, count, 0), *[b"\x03def"] * count, _EOF]
