@@ -141,19 +141,22 @@ class Comparison:
         key = (line, with_wrong_tests, self.folder, _hash_files(self.root))
         if key in self.today.known and not _list_differing(old, self.today.known[key]):
             return old
-        today, text = self._run(self.today, line, with_wrong_tests)
+        today, text = self._run(self.today, line, with_wrong_tests, upgrades=old["exit code"] != 2)
         self.today.known[key] = today
         for name in _list_differing(old, today):
             printed = f"\n{old_text}\nand now\n{text}" if name == "exit code" else ""
             self.differences[f"{line}: {name}"] = f"was {old.get(name)!r}\nis  {today.get(name)!r}{printed}"
         return old
 
-    def _run(self, release: Release, line: str, with_wrong_tests: bool) -> tuple[dict[str, Any], str]:
+    def _run(
+        self, release: Release, line: str, with_wrong_tests: bool, *, upgrades: bool = False
+    ) -> tuple[dict[str, Any], str]:
+        """Files that the last release has refused get no upgrade, because they must stay refused."""
         with tempfile.TemporaryDirectory(dir=self.root.parent) as copy:
             here = shutil.copytree(self.root, Path(copy) / "files") / self.folder
             if with_wrong_tests:
                 add_wrong_tests(here)
-            if release is self.today:
+            if upgrades:
                 _follow_upgrade_steps(release, here, line)
             code, output, text, deliveries = release.call("run_command", str(here), shlex.split(line)[1:])
         # The last release runs a failed test twice, so only the verdicts of wrong tests are compared.
