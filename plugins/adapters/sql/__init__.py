@@ -6,7 +6,7 @@ Read in this order:
 - `source` polls with one of the readers in `reading/`, and `row_bodies` makes messages of the rows.
 - `target` writes deliveries in transactions. `row_writers` binds their rows, and `columns` converts each value.
 - `lists` implements the option `replace`, and `line_writer` the option `lines`.
-- `statements` and `dialects` build the SQL. `pooling` and `sharing` lend the connections.
+- `statements` and `dialects` build the SQL, and `names` reads names. `pooling` and `sharing` lend the connections.
 
 Only this module, the options and their analysis are imported before a component is opened.
 """
@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from esb_plugins.adapters.sql.address import kind_of, parse_address
+from esb_plugins.adapters.sql.names import plain_path
 from esb_plugins.adapters.sql.options import (
     SqlSource,
     SqlTarget,
@@ -29,6 +30,7 @@ from esb_plugins.adapters.sql.options import (
     only_reads,
     responds,
     warnings_of,
+    with_plain_names,
     writes,
     zone_warnings,
 )
@@ -46,6 +48,7 @@ async def open_source(options: SqlSource, context: Context) -> AsyncIterator[Sou
     from esb_plugins.adapters.sql.source import RowSource
 
     check_source(options)
+    options = with_plain_names(options)
     if options.export is None:
         await context.problems.end("export")  # of an earlier configuration
     source = RowSource(options, context) if options.export is None else Export(options, context)
@@ -60,6 +63,7 @@ async def open_target(options: SqlTarget, context: Context) -> AsyncIterator[Tar
     from esb_plugins.adapters.sql.target import RowTarget, TableTarget
 
     check_target(options)
+    options = with_plain_names(options)
     target = (RowTarget if options.table is None else ListTarget if options.replace else TableTarget)(options, context)
     async with target.connections:
         yield target
@@ -77,14 +81,14 @@ async def probe(options: SqlSource | SqlTarget, context: Context) -> str:
     """Connects to the database as a test, and returns a text about the result."""
     from esb_plugins.adapters.sql.drivers.connecting import probe_database
 
-    return await probe_database(options, context)
+    return await probe_database(with_plain_names(options), context)
 
 
 def position(options: SqlSource, checkpoint: bytes | None, reset: bytes | None) -> Mapping[str, str]:
     """Describes the saved reading position of a source for the operator."""
     from esb_plugins.adapters.sql.reading.position import describe_position
 
-    return describe_position(options, checkpoint, reset)
+    return describe_position(with_plain_names(options), checkpoint, reset)
 
 
 def source_traits(options: SqlSource) -> list[Trait]:
@@ -148,7 +152,7 @@ def _locations(options: SqlSource | SqlTarget, change: str) -> list[Location]:
 
     The kind of change matters, because only a source with `growing` reads a row again when it is updated.
     """
-    return [] if options.table is None else [Location(options.sql, f"{options.table.lower()} {change}")]
+    return [] if options.table is None else [Location(options.sql, f"{plain_path(options.table).lower()} {change}")]
 
 
 def _source_locations(options: SqlSource) -> list[Location]:

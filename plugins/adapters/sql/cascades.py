@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from esb_plugins.adapters.sql.database import Database, Values
+from esb_plugins.adapters.sql.names import schema_and_name
 from esb_plugins.adapters.sql.table_changes import ask_about, count_rows
 from msgspec import Struct
 
@@ -26,7 +27,7 @@ class Cascade(Struct, frozen=True):
 
     def is_of(self, table: str) -> bool:
         """Whether the foreign key belongs to this table, whose name may include a schema."""
-        schema, _, name = table.lower().rpartition(".")
+        schema, name = schema_and_name(table.lower())
         return name == self.table.lower() and schema in ("", self.schema.lower())
 
     async def changes_rows(

@@ -8,6 +8,7 @@ from typing import Any
 from esb_plugins.adapters.sql.cascades import Cascade, read_cascades
 from esb_plugins.adapters.sql.database import BatchingDatabase, Database, Values
 from esb_plugins.adapters.sql.line_tables import LineTable
+from esb_plugins.adapters.sql.names import schema_and_name, table_and_column
 from esb_plugins.adapters.sql.options import SqlTarget
 from esb_plugins.adapters.sql.row_writers import BoundRow, Fields, TableWriter, Writer, open_table_writer, open_writer
 from esb_plugins.adapters.sql.shared_statements import MIN_SHARED_HEADS, SharedStatements, runs_of_distinct_heads
@@ -109,14 +110,14 @@ async def _open_table(
     """Builds the `LineTable` for one field of `lines` from the catalogue: its columns, its link to the head, its
     cascades.
     """
-    table, _, column = options.lines[field].rpartition(".")
+    table, column = table_and_column(options.lines[field])
     ignore = tuple(name.removeprefix(f"{field}.") for name in options.ignore if name.startswith((f"{field}.", "*")))
     of_lines = SqlTarget(sql=options.sql, table=table, id_column=column, ignore=ignore)
     writer = await open_table_writer(of_lines, database, zones)
     await require_known_table(database, table)
     column, dialect = writer.column_name(column), database.dialect
-    head = str(options.table).rpartition(".")[::2]
-    found = await database.fetch(dialect.referenced, [column, *table.rpartition(".")[::2], *head], 2)
+    head = schema_and_name(str(options.table))
+    found = await database.fetch(dialect.referenced, [column, *schema_and_name(table), *head], 2)
     if not found.values or found.values[0][0] is None:  # a foreign key of SQLite may leave out the primary key
         found = await database.fetch(dialect.primary_key, head, 2)
     if len(found.values) != 1:
@@ -124,7 +125,7 @@ async def _open_table(
             f"{table}.{column} refers to no single column of {options.table}: give it a foreign key of one column"
         )
     cascades = await read_cascades(database, table)
-    replaced = [place.rpartition(".")[0] for place in options.lines.values() if options.upsert]
+    replaced = [table_and_column(place)[0] for place in options.lines.values() if options.upsert]
     into_lines = [it for it in cascades if not it.is_own and any(map(it.is_of, replaced))]
     unreadable = [it for it in into_lines if not await it.is_readable(database, table)]
     head_column = found.values[0][0]

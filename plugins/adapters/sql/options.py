@@ -7,8 +7,10 @@ from typing import Annotated, Any, Final, Literal
 from zoneinfo import ZoneInfo
 
 from esb_plugins.adapters.sql.address import Kind, kind_of, parse_address
+from esb_plugins.adapters.sql.names import plain_column, plain_path, table_and_column
 from esb_plugins.adapters.sql.statements import PARAMETER, bind_names, words_of
 from msgspec import Meta, Struct
+from msgspec.structs import replace
 
 from esb import Duration, OptionError, Secret, Tls
 
@@ -32,6 +34,8 @@ _LOCAL_CLOCKS: Final = frozenset(
         "LOCALTIMESTAMP",
     )
 )
+PATH_KEYS: Final = ("table", "id_table", "procedure")
+COLUMN_KEYS: Final = ("key", "growing", "payload", "upsert", "replace", "id_column", "response_column")
 _CHANGES: Final = frozenset(("INSERT", "UPDATE", "DELETE", "MERGE", "INTO"))
 
 
@@ -79,6 +83,23 @@ class SqlTarget(SqlOptions, frozen=True, forbid_unknown_fields=True, kw_only=Tru
     response_column: str | None = None
     ignore: tuple[str, ...] = ()
     connections: Annotated[int, Meta(ge=1, le=100)] | None = None
+
+
+def with_plain_names[T: SqlOptions](options: T) -> T:
+    """Returns the options with each name in its plain spelling. Call it once: a column's name may have brackets itself.
+
+    So quotes change neither a saved position nor the ids of messages.
+    """
+    plain: dict[str, Any] = {}
+    for key in (*PATH_KEYS, *COLUMN_KEYS):
+        value = getattr(options, key, None)
+        if isinstance(value, tuple):
+            plain[key] = tuple(map(plain_column, value))
+        elif key == "replace" and value not in (None, "all"):
+            plain[key] = (plain_column(str(value)),)  # `[all]` is a column
+        elif value is not None:
+            plain[key] = plain_path(value) if key in PATH_KEYS else plain_column(value)
+    return replace(options, **plain)
 
 
 def names_of(option: str | tuple[str, ...]) -> tuple[str, ...]:
@@ -264,7 +285,8 @@ def _check_lines(options: SqlTarget) -> None:
     _need_beside(options, "lines", "table")
     if options.lines and options.replace:
         raise OptionError("lines", "replace and lines exclude each other", "write upsert, which replaces the lines")
-    tables = [str(options.table).lower(), *(place.rpartition(".")[0].lower() for place in options.lines.values())]
+    of_lines = [table_and_column(place)[0].lower() for place in options.lines.values()]
+    tables = [plain_path(str(options.table)).lower(), *of_lines]
     if "" in tables or len(set(tables)) < len(tables):
         hint = 'write for example lines = { lines = "order_lines.order_id" }'
         raise OptionError("lines", "each field of lines needs a table of its own, and a column", hint)

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import msgspec
 from esb_plugins.adapters.sql.address import kind_of
-from esb_plugins.adapters.sql.options import SqlTarget, names_of, scope_of
+from esb_plugins.adapters.sql.options import SqlTarget, names_of, scope_of, with_plain_names
 from esb_plugins.adapters.sql.statement_columns import statement_key, table_of
 from esb_plugins.adapters.sql.statements import tokens_of, words_of
 from msgspec import Struct
@@ -88,6 +88,7 @@ def overwrites(options: SqlTarget) -> RowKey | None:
 
     This is the value for `Component.overwrites`.
     """
+    options = with_plain_names(options)
     if options.replace:
         return ListKey(names_of(options.upsert), table_of(options).lower(), scope_of(options))
     fields = names_of(options.upsert) or statement_key(options)

@@ -10,6 +10,7 @@ from typing import Any, Final, Literal
 
 from esb_plugins.adapters.sql.database import BatchingDatabase, Values
 from esb_plugins.adapters.sql.line_tables import LineTable
+from esb_plugins.adapters.sql.names import schema_and_name, split_name
 from esb_plugins.adapters.sql.row_writers import BoundRow, TableWriter
 from esb_plugins.adapters.sql.statements import PARAMETER
 from esb_plugins.adapters.sql.table_changes import count_rows
@@ -69,7 +70,7 @@ class SharedStatements:
 
     async def _read_facts(self, table: str) -> list[TableFact]:
         query = self._database.dialect.table_facts
-        schema, _, name = table.rpartition(".")
+        schema, name = schema_and_name(table)
         found = await self._database.fetch(query, [schema, name] * (query.count(PARAMETER) // 2), sys.maxsize)
         return [TableFact(*row) for row in found.values]
 
@@ -172,4 +173,4 @@ def _filled(rows: Sequence[BoundRow], optional: Collection[str]) -> Sequence[Bou
 
 
 def _short_name(table: str) -> str:
-    return table.rpartition(".")[2].lower()
+    return split_name(table)[-1].lower()

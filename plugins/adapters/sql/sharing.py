@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from typing import Final, Literal
 
 from esb_plugins.adapters.sql.address import parse_address
+from esb_plugins.adapters.sql.names import table_and_column
 from esb_plugins.adapters.sql.options import SqlSource, SqlTarget, only_reads
 from esb_plugins.adapters.sql.statement_columns import change_of
 from esb_plugins.adapters.sql.statements import bind_names, tokens_of
@@ -59,7 +60,7 @@ def changed_tables(options: SqlSource | SqlTarget, fold: Callable[[str], str]) -
         return [options.table] if options.table and options.growing is None else []
     if only_reads(options):
         return []
-    further = [place.rpartition(".")[0] for place in options.lines.values()]
+    further = [table_and_column(place)[0] for place in options.lines.values()]
     if options.id_table is not None:
         further.append(options.id_table)
     if options.table is not None:

@@ -11,16 +11,17 @@ from itertools import count, pairwise, takewhile
 from typing import Final
 
 from esb_plugins.adapters.sql.address import Kind, kind_of
+from esb_plugins.adapters.sql.names import join_name, plain_column, plain_path
 from esb_plugins.adapters.sql.options import SqlSource, SqlTarget
 from esb_plugins.adapters.sql.statements import PARAMETER, bind_names, tokens_of
 from msgspec import Struct
 
-_NAME: Final = re.compile(r'[^\W\d]\w*|"[^".]+"|`[^`.]+`|\[[^].]+]')
+_NAME: Final = re.compile(r'[^\W\d][\w$]*|".+"|`.+`|\[.+]')
 _VERBS: Final = ("INSERT", "REPLACE", "UPDATE", "MERGE", "DELETE", "CALL")
 _BEFORE_NAME: Final = ("INTO", "FROM", "ONLY", "OR", "IGNORE", "REPLACE", "ABORT", "FAIL", "ROLLBACK", "LOW_PRIORITY")
 _OR_REPLACE: Final = ["OR", "REPLACE"]
 _AFTER_LIST: Final = ("WHERE", "FROM", "RETURNING", "OUTPUT", "ON", "WHEN", "ORDER", "LIMIT", "UNION", ";")
-_TABLE: Final = re.compile(r"\b(?:FROM|JOIN|UPDATE)\s+([\w.`]+)", re.IGNORECASE)
+_TABLE: Final = re.compile(r"\b(?:FROM|JOIN|UPDATE)\s+((?:[\w$.]|`[^`]*`)+)", re.IGNORECASE)
 _COMPARED: Final = re.compile(
     r"(\w+)`?\s*(?:[<>=!]+\s*\0|(?:NOT\s+)?(?:BETWEEN\s*\0(?:\s*AND\s*\0)?|IN\s*\([\0\s,]+))"
     r"|\0\s*[<>=!]+\s*(?:[\w`]+\.)*`?(\w+)",
@@ -45,7 +46,7 @@ class Node(Struct, frozen=True):
     @property
     def name(self) -> str:
         """The token as an identifier without its quotes, or "" if it is no identifier."""
-        return self.text.strip('"`[]') if _NAME.fullmatch(self.text) else ""
+        return plain_column(self.text) if _NAME.fullmatch(self.text) else ""
 
 
 class Parameter(Struct, frozen=True):
@@ -91,13 +92,13 @@ def change_of(sql: str, kind: Kind, fold: Callable[[str], str] = str) -> Stateme
         return None
     rest = list(takewhile(lambda node: node.text != ";", rest))
     assigned = _paired([], rest[0].inner) if verb == "CALL" and rest else _assigned(verb, rest)
-    name = ".".join(fold(node.name) if node.name == node.text else node.name for node in path)
+    name = join_name(fold(node.name) if node.name == node.text else node.name for node in path)
     return StatementWrite(name, verb == "CALL", dict(assigned), dict(_returned(rest)))
 
 
 def comparisons_of(sql: str) -> tuple[set[str], dict[int, str]]:
     """The tables of a statement, and by the number of a parameter the name of the column that it is compared with."""
-    return {name.replace("`", "") for name in _TABLE.findall(sql)}, {
+    return set(map(plain_path, _TABLE.findall(sql))), {
         number: (found[1] or found[2]).lower()
         for found in _COMPARED.finditer(sql)
         for number in range(sql.count(PARAMETER, 0, found.start()), sql.count(PARAMETER, 0, found.end()))
@@ -251,13 +252,13 @@ def queried_table_of(options: SqlSource) -> str:
     is_function = bool(rest) and rest[0].text == "("
     if is_function or not path or path[0].word in _BEFORE_NAME:
         return ""
-    return ".".join(node.name for node in path)
+    return join_name(node.name for node in path)
 
 
 def table_of(options: SqlTarget) -> str:
     """The table that a target changes; "" if that is not known."""
     kind = kind_of(options.sql)
     if options.statement is None or kind is None:
-        return options.table or ""
+        return plain_path(options.table or "")
     change = change_of(bind_names(options.statement, kind)[0], kind)
     return "" if change is None else change.name

@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
 from esb_plugins.adapters.sql.database import Database, UnclearError, Values
+from esb_plugins.adapters.sql.names import schema_and_name
 from esb_plugins.adapters.sql.statements import PARAMETER
 
 from esb import Rejected, Unavailable
@@ -21,7 +22,7 @@ async def ask_about(database: Database, query: str, table: str) -> Sequence[Valu
     """Runs one of the dialect's catalogue queries for a table, and returns its rows: none if the dialect lacks the
     query.
     """
-    return (await database.fetch(query, ["", *table.split(".")][-2:], MAX_NAMES)).values if query else ()
+    return (await database.fetch(query, schema_and_name(table), MAX_NAMES)).values if query else ()
 
 
 async def require_known_table(database: Database, table: str) -> None:

@@ -35,6 +35,7 @@ from esb_plugins.adapters.sql.database import (
 from esb_plugins.adapters.sql.dialects import CHECKED_JSON, MARIADB, OF_TABLE, STRICT_MODE, WITHOUT_TRANSACTIONS
 from esb_plugins.adapters.sql.drivers.byte_limit import limit_received
 from esb_plugins.adapters.sql.drivers.error_states import mariadb_state
+from esb_plugins.adapters.sql.names import schema_and_name
 from esb_plugins.adapters.sql.row_bodies import clock_time
 from esb_plugins.adapters.sql.statement_columns import change_of
 from esb_plugins.adapters.sql.statements import MAX_PARAMETERS, PARAMETER, parameters, without_end
@@ -313,7 +314,7 @@ class Mariadb:
         return rows_of(result, len(result.rows), self._zone).values if result.description else ()
 
     async def columns(self, table: str) -> Sequence[Column]:
-        schema, _, name = table.rpartition(".")
+        schema, name = schema_and_name(table)
         self._max_packet = (await self._run("SELECT @@max_allowed_packet", ())).rows[0][0]
         if obstacles := (await self._run(WITHOUT_TRANSACTIONS, (schema, name))).rows:
             raise Unavailable(f"the table {table} {obstacles[0][0]}")
@@ -329,7 +330,7 @@ class Mariadb:
         return ()
 
     async def arguments(self, procedure: str) -> Sequence[Column]:
-        schema, _, name = procedure.rpartition(".")
+        schema, name = schema_and_name(procedure)
         return [describe(*row) for row in (await self._run(ARGUMENTS, (schema, name))).rows]
 
     async def begin(self, *, lazily: bool = False) -> None:
@@ -393,7 +394,7 @@ class Mariadb:
         if sql not in self._dates and "RETURNING" in sql.upper():
             change = change_of(sql, "mariadb")
             if change:
-                schema, _, table = change.name.rpartition(".")
+                schema, table = schema_and_name(change.name)
                 columns = [describe(*row) for row in (await self._run(COLUMNS, (schema, table))).rows]
                 dates = [column.name.lower() for column in columns if column.kind in ("date", "local", "instant")]
                 returned = {name: name for name in dates if "*" in change.returned} | change.returned

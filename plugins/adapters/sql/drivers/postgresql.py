@@ -26,6 +26,7 @@ from esb_plugins.adapters.sql.drivers.error_states import raised_state
 from esb_plugins.adapters.sql.drivers.postgresql_types import COLUMNS, PARAMETERS, describe
 from esb_plugins.adapters.sql.drivers.postgresql_values import DECODERS, plain_rows
 from esb_plugins.adapters.sql.literals import literal, literals
+from esb_plugins.adapters.sql.names import schema_and_name
 from esb_plugins.adapters.sql.statements import PARAMETER
 
 from esb import DeliveryError, Rejected, Unavailable, keep_alive
@@ -171,13 +172,12 @@ class Postgresql:
         return self._copied is not None
 
     async def copy(self, table: str, columns: Sequence[str], rows: Sequence[Values]) -> None:
-        *qualifiers, name = table.split(".")
-        schema = qualifiers[-1] if qualifiers else None
+        schema, name = schema_and_name(table)
         lines = map("\t".join, zip(*map(_copied_texts, zip(*rows, strict=True)), strict=True))
         data = memoryview(("\n".join(lines) + "\n").encode())  # the driver takes bytes for the name of a file
         try:
             async with self._session():
-                await self._connection.copy_to_table(name, schema_name=schema, columns=columns, source=data)
+                await self._connection.copy_to_table(name, schema_name=schema or None, columns=columns, source=data)
         except Rejected as refusal:
             line = _COPY_LINE.match(getattr(refusal.__cause__, "context", None) or "")
             if line is None or not 0 < int(line[1]) <= len(rows):

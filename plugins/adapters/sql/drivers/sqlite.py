@@ -15,6 +15,7 @@ from typing import Any, Final
 from esb_plugins.adapters.sql.columns import Column
 from esb_plugins.adapters.sql.database import ConnectionLost, UnclearError, Values, bad_value, with_outage_words
 from esb_plugins.adapters.sql.drivers.threaded import ThreadedDatabase
+from esb_plugins.adapters.sql.names import plain_path, split_name
 from esb_plugins.adapters.sql.statements import PARAMETER, Dialect, parameters
 from msgspec.structs import replace
 
@@ -162,11 +163,11 @@ def sqlite_error(code: int, message: str) -> DeliveryError:
 
 def sqlite_columns(cursor: Any, table: str) -> Sequence[Column]:
     """The columns of a table by their declared types."""
-    name = table.rpartition(".")[2]
-    found = cursor.execute(f"PRAGMA table_info({name})").fetchall()
+    name = split_name(table)[-1]
+    found = cursor.execute(f"PRAGMA table_info({DIALECT.name(name)})").fetchall()
     if not found:
-        raise Unavailable(f"the database has no table {table[1:-1]}")
-    unique = {row[0] for row in cursor.execute(_UNIQUE, [name[1:-1].replace("``", "`")]).fetchall()}
+        raise Unavailable(f"the database has no table {plain_path(table)}")
+    unique = {row[0] for row in cursor.execute(_UNIQUE, [name]).fetchall()}
     return [
         replace(_of_type(declared), name=name, is_unique=name in unique, is_required=bool(not_null) and default is None)
         for _, name, declared, not_null, default, _ in found
