@@ -68,9 +68,11 @@ class CopybookCodec:
         self._levels = levels
         self._sizes = {level.size for level in levels.items}
         self._size = max(self._sizes)
-        self._has_variable_length = len(self._sizes) > 1 or any(level.has_variable_length for level in levels.items)
-        is_padded = not any(level.has_variable_length for level in levels.items)
-        self.written_size = WrittenSize(row_bytes=min(self._sizes) if is_padded else 0)
+        self._has_variable_level = any(level.has_variable_length for level in levels.items)
+        has_one_length = len(self._sizes) == 1 or options.ends == "length"
+        self._has_fixed_length = has_one_length and not self._has_variable_level
+        self.written_size = WrittenSize(row_bytes=0 if self._has_variable_level else min(self._sizes))
+        self._space = " ".encode(options.encoding)
         self._line_end = "\n".encode(options.encoding)
         self._end_mark = "\x1a".encode(options.encoding)
         self._line_ends = line_end_pattern(options.encoding)
@@ -85,9 +87,9 @@ class CopybookCodec:
             message = f"{Path(self._options.layout).name} has the records {', '.join(names)}"
             hint = f"""write when = {{ {names[0]} = 'body.KIND == "H"' }} for each kind, or record = "NAME" for one"""
             raise OptionError("record", message, hint, code="E385")
-        if len(self._sizes) > 1 and self._options.ends == "length":
+        if len(self._sizes) > 1 and self._has_variable_level and self._options.ends == "length":
             sizes = ", ".join(f"{level.name} {level.size}" for level in self._levels.items)
-            hint = 'write ends = "rdw" or "line", or fill the shorter ones with a FILLER'
+            hint = 'write ends = "rdw" or "line"'
             raise OptionError("ends", f"the records have different lengths: {sizes}", hint, code="E385")
 
     def decode(self, body: bytes, /) -> Decoded:
@@ -115,7 +117,9 @@ class CopybookCodec:
                     f"{len(record)} bytes are too many for a record descriptor word", code="M389", place=place
                 )
             return (len(record) + 4).to_bytes(2, "big") + b"\0\0" + record
-        return record + self._line_end if self._options.ends == "line" else record
+        if self._options.ends == "line":
+            return record + self._line_end
+        return record.ljust(self._size, self._space) if self._has_fixed_length else record
 
     def keeps(self, codec: object) -> bool:
         """Whether this codec writes the format that `codec` reads, so that unchanged bytes can be sent as they are."""
@@ -155,16 +159,21 @@ class CopybookCodec:
     def _read_line(self, content: bytes, line: int, offset: int, *, has_end: bool) -> dict[str, Any]:
         """The record of a line. A last line without its end is never filled up: the file can be cut off there."""
         pad = self._options.short == "pad" and has_end
-        padded = content.ljust(self._size * pad, " ".encode(self.encoding))
+        padded = content.ljust(self._size * pad, self._space)
         level = self._levels.choose(padded, offset)
         length = level.size
         if pad or len(content) >= length or level.has_variable_length:
             tree, length = self._levels.read(level, padded, offset)
-            if len(content) <= length:
+            if len(content) <= self._padded_length(content, length):
                 return tree
         hint = '. If spaces at its end can be missing, write short = "pad"' if len(content) < length and has_end else ""
         message = f"line {line} has {len(content)} bytes, but the record has {length}{hint}"
         raise DecodeError(message, code="M387", line=line, offset=offset)
+
+    def _padded_length(self, content: bytes, length: int) -> int:
+        """The length of a record with the spaces behind it. They are padding, up to the longest record."""
+        behind = content[length : self._size]
+        return length + len(behind) - len(behind.lstrip(self._space))
 
     def _read_records(self, chunks: Iterable[bytes]) -> Iterator[Part | BadPart]:
         file = file_of(chunks)
@@ -183,7 +192,11 @@ class CopybookCodec:
                 content = data[begins : ends or begins + max_length]
                 level = self._levels.choose(content, offset + begins)
                 tree, length = self._levels.read(level, content, offset + begins)
-                at = begins + length
+                is_open_ended = ends is None and self._options.ends == "length"  # spaces can begin the next record
+                at = begins + (length if is_open_ended else self._padded_length(content, length))
+                if is_open_ended and self._has_fixed_length:
+                    message = f"the file ends within a record of {self._size} bytes (byte {offset + at})"
+                    raise DecodeError(message, code="M387", offset=offset + at)
                 if ends is not None and at != ends:
                     message = f"there are {ends - at} bytes behind the record (byte {offset + at})"
                     raise DecodeError(message, code="M387", offset=offset + at)
@@ -216,7 +229,7 @@ class CopybookCodec:
         """
         if self._options.ends != "rdw":
             end = at + self._size
-            return at, None if self._has_variable_length or end > len(data) else end
+            return at, end if self._has_fixed_length and end <= len(data) else None
         length = int.from_bytes(data[at : at + 2], "big")
         if length < 5 or at + length > len(data):
             message = (

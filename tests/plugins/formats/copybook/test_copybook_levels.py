@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from decimal import Decimal
+from itertools import product
 from pathlib import Path
 from typing import Any
 
@@ -10,7 +11,7 @@ import pytest
 from esb_plugins.formats.copybook import esb_codecs
 from support.open_codecs import opened
 
-from esb import BadPart, EncodeError, OptionError
+from esb import BadPart, DecodeError, EncodeError, OptionError
 from esb.testing.harness import open_harness
 
 [COPYBOOK] = esb_codecs()
@@ -29,7 +30,7 @@ def codec_of(folder: Path, layout: str, **options: Any) -> Any:
 
 @pytest.mark.parametrize("choice", [{"when": WHEN}, {"when": {"HEAD": WHEN["HEAD"]}}])
 @pytest.mark.parametrize(
-    ("layout", "ends"), [(TEXT, "line"), (TEXT, "rdw"), (PACKED, "line"), (PACKED, "rdw"), (SAME_LENGTH, "length")]
+    ("layout", "ends"), [*product([TEXT, PACKED], ["line", "rdw", "length"]), (SAME_LENGTH, "length")]
 )
 def test_each_record_is_read_and_written_by_its_level(layout: str, ends: str, choice: Any, tmp_path: Path) -> None:
     data = codec_of(tmp_path, layout, ends=ends).encode({"rows": ROWS * 2})
@@ -54,10 +55,38 @@ def test_one_chosen_level_adds_no_field_and_several_need_it(tmp_path: Path) -> N
         codec_of(tmp_path, TEXT).encode({"NO": 7, "KIND": "H"})
 
 
-@pytest.mark.parametrize(("options", "fault"), [({}, "has the records HEAD, ITEM"), ({"when": WHEN}, "HEAD 4, ITEM 6")])
+@pytest.mark.parametrize(("options", "fault"), [({}, "has the records HEAD, ITEM"), ({"when": WHEN}, "HEAD 4, ITEM 8")])
 def test_a_reader_must_know_the_level_and_the_end_of_a_record(options: Any, fault: str, tmp_path: Path) -> None:
+    layout = TEXT + "05 NOTE PIC X OCCURS 0 TO 2 DEPENDING ON QTY.\n"
     with pytest.raises(OptionError, match=fault):
-        codec_of(tmp_path, TEXT, **options).check_reading()
+        codec_of(tmp_path, layout, **options).check_reading()
+
+
+def head_with(padding: str, ends: str, encoding: str) -> bytes:
+    record = f"007H{padding}".encode(encoding)
+    if ends == "rdw":
+        return (len(record) + 4).to_bytes(2) + b"\0\0" + record
+    return record + "\n".encode(encoding) if ends == "line" else record
+
+
+@pytest.mark.parametrize("encoding", ["ascii", "cp037"])
+@pytest.mark.parametrize("ends", ["line", "rdw", "length"])
+@pytest.mark.parametrize("layout", [TEXT, PACKED], ids=["text", "packed"])
+def test_only_spaces_behind_a_shorter_level_are_padding(layout: str, ends: str, encoding: str, tmp_path: Path) -> None:
+    codec = codec_of(tmp_path, layout, ends=ends, encoding=encoding, when=WHEN)
+    codec.check_reading()
+    item = codec.encode(ROWS[1])
+    for padding in ["  "] if ends == "length" else ["", " ", "  "]:
+        data = head_with(padding, ends, encoding) + item
+        assert [codec.decode_part(part.raw).tree for part in codec.parts([data * 2], "rows")] == ROWS * 2
+    for padding in (" x", "\0\0", "   "):
+        with pytest.raises(DecodeError):
+            codec.decode(head_with(padding, ends, encoding) + item)
+
+
+def test_a_file_that_ends_within_the_padding_of_a_fixed_length_is_cut_off(tmp_path: Path) -> None:
+    with pytest.raises(DecodeError, match="ends within"):
+        codec_of(tmp_path, TEXT, encoding="ascii", when=WHEN).decode(b"A-1I02007H ")
 
 
 async def test_a_route_that_reads_without_a_choice_does_not_start() -> None:
