@@ -49,9 +49,15 @@ def _problem(
     fault: Fault, place: str, position: SegmentPlace | None, severity: Severity | None, value: str = ""
 ) -> SegmentProblem:
     assert position is not None
-    is_absent = fault.breach == "missing" and not position.element
-    noun = "after segment" if is_absent else "in segment"
-    message = f"{fault.text} ({noun} {position.segment})" + (f"; it is {value}" if value else "")
+    message = fault.text + _describe_position(fault, position) + (f"; it is {value}" if value else "")
     return SegmentProblem(
         "M370", message, place=place, severity=severity or "error", position=position, breach=fault.breach
     )
+
+
+def _describe_position(fault: Fault, position: SegmentPlace) -> str:
+    if fault.breach != "missing" or position.element:
+        return f" (in segment {position.segment})"
+    if position.is_exact:
+        return f" (after segment {position.segment})"
+    return f" (in the loop of segment {position.segment})" if position.segment > 1 else ""

@@ -27,16 +27,19 @@ class Fault(NamedTuple):
 
 def find_fault(field: ListedField, value: Any, reading: TypedReading) -> Fault | None:
     """Returns the fault of a single value, or None when it is valid."""
-    is_number = field.spec.type in ("int", "decimal") or (field.spec.type is None and field.range is not None)
     if mark := decimal_mark_of(value):
         reading = reading._replace(decimal_mark=mark)
-    if reading.decimal_mark != "?" or not is_number or not isinstance(value, str):
+    if reading.decimal_mark != "?" or not _is_number(field) or not isinstance(value, str):
         return _first_fault(field, value, reading)
     with_point = _first_fault(field, value, reading._replace(decimal_mark="") if reading.is_unclear(value) else reading)
     is_doubtful = reading.is_unclear(value) or (with_point and "," in value)
     if is_doubtful and bool(with_point) != bool(_first_fault(field, value, reading._replace(decimal_mark=","))):
         return Fault("type", 'is valid with only one of the decimal marks; write decimal = "," or "." in the read step')
     return with_point
+
+
+def _is_number(field: ListedField) -> bool:
+    return field.spec.type in ("int", "decimal") or (field.spec.type is None and field.range is not None)
 
 
 def _first_fault(field: ListedField, value: Any, reading: TypedReading) -> Fault | None:
@@ -64,7 +67,8 @@ def _first_fault(field: ListedField, value: Any, reading: TypedReading) -> Fault
         if message:
             return Fault("range", message)
     if field.length is not None:
-        fault = _check_length(field, value if isinstance(value, str) else typed_value)
+        counts_digits = reading.read_number is not None and _is_number(field)
+        fault = _check_length(field, value if isinstance(value, str) else typed_value, counts_digits=counts_digits)
         if fault is not None:
             return fault
     if field.pattern is not None and field.pattern.search(str(value)) is None:
@@ -103,16 +107,18 @@ def _is_allowed(value: Any, allowed: frozenset[Any]) -> bool:
     return not isinstance(value, list) and (value in allowed or str(value) in allowed)
 
 
-def _check_length(field: ListedField, value: Any) -> Fault | None:
+def _check_length(field: ListedField, value: Any, *, counts_digits: bool) -> Fault | None:
     assert field.length is not None
-    size = len(value) if isinstance(value, (str, list)) else len(str(value))
+    items = value if isinstance(value, list) else str(value)
+    size = sum(map(str.isdigit, items)) if counts_digits else len(items)
     excess = field.length.explain_outside(size)
     if not excess:
         return None
     is_below = field.length.low is not None and size < field.length.low
     if isinstance(value, list):
         return Fault("few" if is_below else "many", f"has {size} items, which {excess}")
-    return Fault("short" if is_below else "long", f"has {size} characters, which {excess}")
+    unit = "digits" if counts_digits else "characters"
+    return Fault("short" if is_below else "long", f"has {size} {unit}, which {excess}")
 
 
 def _format_values(values: tuple[Any, ...]) -> str:

@@ -13,7 +13,8 @@ Breach = Literal["missing", "unexpected", "type", "date", "time", "parts", "code
 class SegmentPlace(NamedTuple):
     """A place in a message of segments, as in EDI. The numbers count from 1, and 0 stands for none.
 
-    The header of the message is segment 1. A missing segment has the number of the segment that begins its loop.
+    The header of the message is segment 1. A missing segment has the number of the segment before it. If that is not
+    known, `is_exact` is false, and the number is that of the segment that begins its loop or message.
     """
 
     tag: str
@@ -21,6 +22,7 @@ class SegmentPlace(NamedTuple):
     element: int = 0
     component: int = 0
     repetition: int = 0
+    is_exact: bool = True
 
 
 class FoundValue(NamedTuple):

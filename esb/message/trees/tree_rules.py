@@ -68,7 +68,8 @@ class TreeRules(Struct, frozen=True, kw_only=True):
     """Why no message that was read can have a value at the path of a line, with a hint after a semicolon; else it is
     empty."""
     read_number: Callable[[str], Decimal | None] | None = None
-    """With `find`: the number that a string spells in this format, or None."""
+    """With `find`: the number that a string spells in this format, or None. The `length` of such a number in a
+    field list counts only its digits."""
 
     @staticmethod
     def of(format: str) -> TreeRules:

@@ -17,7 +17,7 @@ from esb_plugins.formats.edi.codec import message_tree
 from esb_plugins.formats.edi.options import AcknowledgeOptions, CodecOptions
 from esb_plugins.formats.edi.paths import make_reference
 from esb_plugins.formats.edi.reader import Unit, read_units
-from esb_plugins.formats.edi.rejections import describe_findings
+from esb_plugins.formats.edi.rejections import contrl_code_without_place, describe_findings
 from esb_plugins.formats.edi.scanner import Fault
 from esb_plugins.formats.edi.separators import Segment
 from esb_plugins.formats.edi.standards import EDIFACT, UNCOUNTED, X12
@@ -161,7 +161,7 @@ def _contrl_segments(unit: Unit, findings: _Findings) -> Iterator[Segment]:
         return
     if breaches := findings.breaches.get(unit):
         notes = list(describe_findings(breaches, "contrl"))
-        yield [*named, "4", "" if notes else "18"]
+        yield [*named, "4", "" if notes else contrl_code_without_place(breaches)]
         yield from notes
         return
     yield [*named, "7"]

@@ -17,6 +17,8 @@ from esb import FoundValue, MessageError, SegmentPlace, TreePath
 
 _FIRST_SEGMENT: Final = 2
 """The number of the first segment of a tree. The header of the message is segment 1."""
+_BEGINNING_TAGS: Final = frozenset({"BGM", "BAK", "BCH", "BEG", "BFR", "BGN", "BHT", "BIG", "BSN", "BSS"})
+"""Segments that directly follow the header in each message that has them."""
 _NAME_IN_GUIDE: Final = re.compile(r"[A-Z][A-Z0-9]{1,2}-?[0-9]{2}|[A-Z][A-Z0-9]{1,2}-[0-9]")
 
 
@@ -63,20 +65,25 @@ def find_values(tree: Any, path: TreePath) -> list[list[FoundValue]] | None:
 
 
 def _segments_by_loop(index: SegmentIndex, path: Path) -> Iterator[list[FoundValue]]:
+    """Yields the segments of each loop, or the missing one. Only a directory of messages has the order of segments, so
+    the place of a missing segment is exact only if there is no other place for it.
+    """
     last = path.selectors[-1]
 
-    def found(positions: Sequence[int], owner: int) -> list[FoundValue]:
+    def found(positions: Sequence[int], owner: int, *, is_exact: bool) -> list[FoundValue]:
         present = [FoundValue((), {}, position=SegmentPlace(last.tag, at + _FIRST_SEGMENT)) for at in positions]
-        return present or [FoundValue((), None, position=SegmentPlace(last.tag, owner))]
+        return present or [FoundValue((), None, position=SegmentPlace(last.tag, owner, is_exact=is_exact))]
 
     if len(path.selectors) == 1:
-        yield found(find_positions(index, path.selectors), 1)
+        yield found(
+            find_positions(index, path.selectors), 1, is_exact=last.tag in _BEGINNING_TAGS or not index.segments
+        )
         return
     starts = find_positions(index, path.selectors[:-1])
     others = frozenset(starts)
     for start in starts:
         members = loop_positions(index, start, others)[1:]
-        yield found([at for at in members if fits(index, at, last)], start + _FIRST_SEGMENT)
+        yield found([at for at in members if fits(index, at, last)], start + _FIRST_SEGMENT, is_exact=not members)
 
 
 def _values_in(segment: Segment, at: int, path: Path) -> list[FoundValue]:

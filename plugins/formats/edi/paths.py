@@ -20,7 +20,7 @@ from esb_plugins.formats.edi.separators import Segment, component_at, occurrence
 
 from esb import ExpressionError, MissingField, shown
 
-_NUMBER: Final = r"[+-]?([0-9]+[.,]?[0-9]*|[.,][0-9]+)"
+_NUMBER: Final = r"[+-]?([0-9]+[.,]?[0-9]*|[.,][0-9]+)(E-?[0-9]{1,2})?"
 _NO_DEFAULT: Final = object()
 _Selectors = tuple[Selector, ...]
 _HEAD_FIELDS: Final = {
@@ -98,7 +98,10 @@ def find_number(within: Any, path: Any, default: Any = _NO_DEFAULT) -> Any:
 
 def read_number(text: str) -> Decimal | None:
     """The number that a text of EDI spells, if it is one."""
-    return Decimal(text.replace(",", ".")) if len(text) <= 100 and re.fullmatch(_NUMBER, text) else None
+    if len(text) > 100 or not re.fullmatch(_NUMBER, text):
+        return None
+    number = Decimal(text.replace(",", "."))
+    return Decimal(f"{number:f}") if "E" in text else number
 
 
 def find_all(within: Any, path: Any) -> list[Any]:

@@ -57,7 +57,9 @@ def describe_findings(findings: Sequence[Problem], kind: str) -> Iterator[Segmen
 
     They have no copy of a value, which may be personal or contain a separator.
     """
-    placed = sorted((item for item in findings if isinstance(item, SegmentProblem)), key=_order)
+    placed = sorted(
+        (item for item in findings if isinstance(item, SegmentProblem) and _has_place(item, kind)), key=_order
+    )
     by_segment = groupby(placed, key=_order)
     for _, group in islice(by_segment, _MAX_SEGMENTS):
         items = list(group)
@@ -65,6 +67,22 @@ def describe_findings(findings: Sequence[Problem], kind: str) -> Iterator[Segmen
         by_position = {item.position: item for item in reversed(items) if item.position.element}
         for position in sorted(by_position)[:_MAX_ELEMENTS]:
             yield _element_note(by_position[position], kind)
+
+
+def contrl_code_without_place(findings: Sequence[Problem]) -> str:
+    """Returns the error code of a UCM that no UCS follows: "missing", or "unspecified error"."""
+    is_missing = any(isinstance(item, SegmentProblem) and item.breach in ("missing", "few") for item in findings)
+    return "13" if is_missing else "18"
+
+
+def _has_place(item: SegmentProblem, kind: str) -> bool:
+    """Whether a note can name the true place of a finding. No note can be written without a place.
+
+    A 999 reports too few segments at one that is there. The others need the place of the missing segment.
+    """
+    if item.breach == "few" and not item.position.element:
+        return kind == "999"
+    return item.position.is_exact
 
 
 def _order(item: SegmentProblem) -> tuple[int, bool, str, bool]:

@@ -121,6 +121,8 @@ def _number_text(segment: Segment, element: int, component: int) -> str:
     text = spell_value(components[component - 1], segment[0]).strip(" ") if component <= len(components) else ""
     if text and read_number(text) is None:
         raise ValueError(f"{segment[0]}.{element} is not a number: {shown(text[:40])}")
+    if "E" in text:  # a hash total adds the digits as they are written
+        raise ValueError(f"{segment[0]}.{element} has an exponent: {shown(text[:40])}")
     return text
 
 

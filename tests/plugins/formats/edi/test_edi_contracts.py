@@ -11,6 +11,7 @@ import pytest
 from esb_plugins.formats.edi.ack_results import ack_result
 from esb_plugins.formats.edi.acknowledge import Acknowledge
 from esb_plugins.formats.edi.options import AcknowledgeOptions
+from esb_plugins.formats.edi.paths import find_number
 from support.contract_messages import message
 from support.edi_messages import edifact, read, x12
 from support.shapes import environment
@@ -120,7 +121,7 @@ def test_a_misspelt_line_holds_the_message(tmp_path: Path, line: str) -> None:
     [
         ("BGM+220+A'NAD+BY'LIN+1'QTY+21:1,5'", []),
         ("BGM+220'NAD+BY'", [["UCS", "2"], ["UCD", "13", ["3", "1"]]]),
-        ("BGM+220+ABCD'NAD+SU'", [["UCS", "1", "13"], ["UCS", "2"], ["UCD", "39", ["3", "1"]]]),
+        ("BGM+220+ABCD'NAD+SU'", [["UCS", "2"], ["UCD", "39", ["3", "1"]]]),
         ("BGM+220+A'NAD+BY'LIN+1'QTY+21:x'", [["UCS", "5"], ["UCD", "37", ["2", "2"]]]),
         ("BGM+220+A'NAD+BY'COM+1:TE*2:XX'", [["UCS", "4"], ["UCD", "12", ["2", "2", "2"]]]),
         ("BGM+220+T'NAD+BY'", [["UCS", "2"], ["UCD", "12", ["3", "1"]]]),
@@ -134,6 +135,77 @@ def test_pydifact_reads_the_faulty_element_of_a_contrl(tmp_path: Path, content: 
         segments = [[item.tag, *item.elements] for item in Interchange.from_str(text).segments]
     assert segments[2:-1] == [["UCM", "1", ["ORDERS", "D", "01B", "UN"], "4" if notes else "7"], *notes]
     assert ack_result(read(text.encode()))["state"] == ("partial" if notes else "accepted")
+
+
+@pytest.mark.parametrize(
+    ("line", "content", "finding", "verdict"),
+    [
+        ('"NAD[SU]" = { required = true }', "BGM+220'NAD+BY'LIN+1'", "is missing", "4+13'UNT"),
+        ("BGM = { required = true }", "DTM+137'", "is missing (after segment 1)", "4'UCS+1+13'UNT"),
+        ('"LIN.QTY" = { required = true }', "BGM+220'LIN+1'UNS+S'", "is missing (after segment 3)", "4'UCS+3+13'UNT"),
+        (
+            '"LIN.QTY" = { required = true }',
+            "BGM+220'LIN+1'PIA+1'",
+            "is missing (in the loop of segment 3)",
+            "4+13'UNT",
+        ),
+        (
+            'NAD = { type = "list", length = 2 }',
+            "BGM+220'NAD+BY'CTA+OC'",
+            "which is less than 2 (in segment 3)",
+            "4+13'UNT",
+        ),
+    ],
+)
+def test_a_contrl_names_the_true_place_of_a_missing_segment_or_none(
+    tmp_path: Path, line: str, content: str, finding: str, verdict: str
+) -> None:
+    contract = contract_of(tmp_path, f"[field]\n{line}")
+    body = edifact("ORDERS", content)
+    assert findings(contract, read(body), "edifact")[0].endswith(finding)
+    assert f"UN+{verdict}" in answer("contrl", body, ORDERS=contract)
+
+
+@pytest.mark.parametrize(
+    ("line", "note_of_999"),
+    [
+        ('"N1[ST]" = { required = true }', ""),
+        ('"PO1.PID" = { required = true }', ""),
+        ('N1 = { type = "list", length = 2 }', "IK3*N1*3**I8~"),
+    ],
+)
+def test_a_997_or_999_invents_no_place_for_a_missing_segment(tmp_path: Path, line: str, note_of_999: str) -> None:
+    contracts = {"850": contract_of(tmp_path, f"[field]\n{line}")}
+    body = x12("850", BEG + "N1*BY~N3*Mill Road~PO1*1*1~CTP*WS~")
+    assert "*0001~AK5*R*5~" in answer("997", body, **contracts)
+    assert f"*0001~{note_of_999}IK5*R*5~" in answer("999", body, **contracts)
+
+
+@pytest.mark.parametrize(
+    ("settings", "value", "is_valid"),
+    [
+        ('type = "decimal"', "-12.34", True),
+        ('type = "decimal"', "-1.25E-3", True),
+        ('type = "decimal"', "1.234E2", False),
+        ('type = "decimal"', "-1.23", False),
+        ('type = "int"', "-0012", True),
+        ('type = "int"', "12345", False),
+        ('range = "..100"', "12.34", True),
+        ('range = "..100"', "1.01E2", False),
+        ('type = "text"', "12.34", False),
+        ('type = "text"', "-1.2", True),
+    ],
+)
+def test_the_length_of_an_x12_number_is_its_digits(tmp_path: Path, settings: str, value: str, is_valid: bool) -> None:
+    """X12.6, 3.5.1, as quoted in X12's interpretation 1924: signs, the point and the E do not count."""
+    contract = contract_of(tmp_path, f'[field]\n"PO1.2" = {{ {settings}, length = 4 }}')
+    assert (findings(contract, read(x12("850", f"PO1*1*{value}~"))) == []) is is_valid
+
+
+def test_the_length_of_an_edifact_number_is_its_digits(tmp_path: Path) -> None:
+    contract = contract_of(tmp_path, '[field]\n"QTY.1.2" = { type = "decimal", length = "..3" }')
+    found = findings(contract, read(edifact("ORDERS", "QTY+21:-12,5'QTY+21:12,55'")), "edifact")
+    assert [text.split(",")[0] for text in found] == ["body.messages[0].QTY.1.2 has 4 digits"]
 
 
 def test_a_rule_without_a_place_rejects_the_message_as_a_whole(tmp_path: Path) -> None:
@@ -231,3 +303,8 @@ async def test_a_target_accepts_only_edi_that_meets_its_contract() -> None:
             await bus.send("out", f'{{"day": "{day}"}}')
         await bus.settled()
         assert [b"BIG*20270104~" in body for body in bus.targets["partner"].bodies] == [True]
+
+
+def test_a_number_with_an_exponent_is_read_in_plain_digits() -> None:
+    tree = read(x12("850", "PO1*1*1.5E3*EA*-25E-3~"))["messages"][0]
+    assert [str(find_number(tree, path)) for path in ("PO1.2", "PO1.4")] == ["1500", "-0.025"]
