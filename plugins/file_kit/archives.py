@@ -18,7 +18,7 @@ from typing import IO, Final, Literal, Protocol, cast
 
 from msgspec import Struct
 
-from esb import Decompressor, MessageError, Size, file_of
+from esb import DecodeError, Decompressor, MessageError, Size, file_of, open_zip
 
 ArchiveKind = Literal["zip", "tar", "tar.gz", "gz"]
 
@@ -224,14 +224,19 @@ def _display_name(name: str) -> str:
 
 def _extract_zip(path: Path, scratch: Path, extraction: _Extraction) -> Iterator[Member]:
     _check_directory(path, extraction)
-    with zipfile.ZipFile(path) as archive:
+    try:
+        archive = open_zip(path)
+    except DecodeError as error:
+        raise _archive_error(str(error)) from error
+    with archive:
         for info in archive.infolist():
             _check_entry(info)
+            _check_name(info.orig_filename)  # `filename` ends at a zero byte
             if info.is_dir() and not info.file_size:
-                extraction.check_member(info.orig_filename)
+                extraction.check_member(info.filename)
                 continue
             with archive.open(info) as data:
-                yield extraction.extract(data, info.orig_filename, scratch, info.file_size)
+                yield extraction.extract(data, info.filename, scratch, info.file_size)
 
 
 def _check_directory(path: Path, extraction: _Extraction) -> None:

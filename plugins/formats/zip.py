@@ -15,7 +15,7 @@ from typing import Any, Final, Literal
 from esb_plugins.formats.scalars import encode_value
 from msgspec import Struct
 
-from esb import Component, Decoded, DecodeError, EncodeError, Reach, Sample, hook
+from esb import Component, Decoded, DecodeError, EncodeError, Reach, Sample, hook, open_zip
 
 _FILE_TIME: Final = (1980, 1, 1, 0, 0, 0)
 """The earliest time that ZIP has. A fixed time gives the same bytes on every attempt."""
@@ -43,11 +43,11 @@ class ZipCodec:
     def decode(self, body: bytes, /) -> Decoded:
         """Returns the bytes of each file by its name."""
         try:
-            with zipfile.ZipFile(io.BytesIO(body)) as archive:
+            with open_zip(io.BytesIO(body)) as archive:
                 _check_whole(archive, body)
-                files = [file for file in archive.infolist() if not file.filename.endswith("/")]
+                files = [file for file in archive.infolist() if not _name_of(file).endswith("/")]
                 _check_readable(files)
-                return Decoded({file.filename: _read_file(archive, file) for file in files})
+                return Decoded({_name_of(file): _read_file(archive, file) for file in files})
         except _READ_ERRORS as error:
             raise DecodeError("the ZIP archive is damaged, or has a password", offset=0) from error
 
@@ -62,6 +62,11 @@ class ZipCodec:
         return buffer.getvalue()
 
 
+def _name_of(file: zipfile.ZipInfo) -> str:
+    """The path of a file. Some programs of Windows write it with backslashes."""
+    return file.filename.replace("\\", "/")
+
+
 def _check_whole(archive: zipfile.ZipFile, body: bytes) -> None:
     """Raises DecodeError for bytes around the archive, which `zipfile` ignores. They can be a second archive."""
     start = min((file.header_offset for file in archive.infolist()), default=len(body) - _END_BYTES)
@@ -70,7 +75,7 @@ def _check_whole(archive: zipfile.ZipFile, body: bytes) -> None:
 
 
 def _check_readable(files: list[zipfile.ZipInfo]) -> None:
-    if len({file.filename for file in files}) < len(files):
+    if len({_name_of(file) for file in files}) < len(files):
         raise DecodeError("two files in the ZIP archive have the same name", offset=0)
     if any(file.compress_type not in (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED) for file in files):
         raise DecodeError("a file in the ZIP archive has another compression than deflate", offset=0)

@@ -10,9 +10,9 @@ from os import SEEK_END
 from typing import IO, Final, Protocol
 from urllib.parse import unquote
 from xml.parsers import expat
-from zipfile import ZIP_DEFLATED, ZIP_STORED, BadZipFile, ZipFile
+from zipfile import ZIP_DEFLATED, ZIP_STORED, BadZipFile
 
-from esb import DecodeError, refuse_other_format, sized_cache
+from esb import DecodeError, open_zip, refuse_other_format, sized_cache
 
 CHUNK_BYTES: Final = 65_536
 MAX_ITEM_BYTES: Final = 32_000_000
@@ -76,7 +76,7 @@ class Archive:
 
     def __init__(self, file: IO[bytes]) -> None:
         _check_signature(file.read(64))
-        self._zip = ZipFile(file)
+        self._zip = open_zip(file)
         if min((item.header_offset for item in self._zip.infolist()), default=0) > 0:
             raise damaged("several files were joined, of which only the last could be read")
         self.has_bytes_behind = _has_bytes_behind(file, len(self._zip.comment))

@@ -22,7 +22,7 @@ from esb_plugins.formats.xlsx.table import Row, Table
 from esb_plugins.formats.xlsx.workbook import Workbook
 from esb_plugins.formats.xlsx.writer import MAX_TEXT_CHARS, SheetWriter
 
-from esb import EncodeError
+from esb import EncodeError, open_zip
 
 Rows = Sequence[Sequence[str]]
 _DATA: Final = re.compile(r"<((?:\w+:)?)sheetData\s*>(.*)</\1sheetData>", re.DOTALL)
@@ -178,7 +178,7 @@ def _repack(content: bytes, changed: dict[str, bytes]) -> bytes:
     packed = BytesIO()
     archive = Archive(BytesIO(content))
     main = next(name for kind, name in archive.links_of("").values() if kind == "officeDocument").lower()
-    with ZipFile(BytesIO(content)) as source, ZipFile(packed, "w") as result:
+    with open_zip(BytesIO(content)) as source, ZipFile(packed, "w") as result:
         for item in source.infolist():
             name = item.filename.replace("\\", "/").lstrip("/").lower()
             data = changed.get(name) or b"".join(archive.chunks(name))

@@ -22,8 +22,10 @@ from urllib.parse import unquote_to_bytes
 
 import msgspec
 
+from esb.errors import DecodeError
 from esb.features.erasure.store.subject import Subject
 from esb.message.bodies.compression import Decompressor
+from esb.message.bodies.zip_archive import open_zip
 from esb.message.delivery_marks import VARIABLES_KEY
 from esb.message.masking.encodings import decode_escaped
 from esb.message.values.value_rules import is_number_key, key_of
@@ -44,7 +46,16 @@ TOKEN_HEAD_BYTES: Final = 12
 _GZIP = b"\x1f\x8b\x08"
 _ZIP = b"PK\x03\x04"
 _ZLIB = (b"x\x01", b"x^", b"x\x9c", b"x\xda")
-_UNPACK_ERRORS: Final = (ValueError, OSError, EOFError, RuntimeError, zipfile.BadZipFile, zlib.error, lzma.LZMAError)
+_UNPACK_ERRORS: Final = (
+    DecodeError,
+    ValueError,
+    OSError,
+    EOFError,
+    RuntimeError,
+    zipfile.BadZipFile,
+    zlib.error,
+    lzma.LZMAError,
+)
 _JSON_ESCAPES: Final = re.compile(r'\\(?:u[0-9a-fA-F]{4}(?:\\u[0-9a-fA-F]{4})*|["\\/nrt])')
 _ENTITY: Final = re.compile(r"&#?[0-9A-Za-z]{1,32};")
 _URL_ESCAPES: Final = re.compile(r"%[0-9a-fA-F]{2}(?:%[0-9a-fA-F]{2})*")
@@ -185,7 +196,7 @@ class ContentSearch:
         for piece in chain([first], pieces):
             if file.write(piece) and file.tell() > MAX_ARCHIVE_BYTES:
                 return ContentMatch.UNREADABLE
-        with zipfile.ZipFile(file) as archive:
+        with open_zip(file) as archive:
             for item in archive.infolist():
                 with archive.open(item) as member:
                     result |= self._search(self._limited(pieces_of(member)), depth)
