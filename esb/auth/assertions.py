@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import uuid
 import warnings
 from base64 import urlsafe_b64encode
@@ -16,6 +15,7 @@ from msgspec import Struct
 from esb.auth.secret_texts import Resolve, SecretTexts
 from esb.config.specs.access import AuthSpec
 from esb.errors import Unauthorized
+from esb.pem import read_pem
 
 if TYPE_CHECKING:
     from joserfc.jwk import ECKey, RSAKey
@@ -27,8 +27,6 @@ BACKDATED_S: Final = 10
 LIFETIME_S: Final = 180
 """Salesforce takes three minutes at most, SMART on FHIR five."""
 
-_PRIVATE_KEY: Final = re.compile(r"-----BEGIN ([A-Z ]{0,20}PRIVATE KEY)-----.+?-----END \1-----", re.DOTALL)
-_CERTIFICATE: Final = re.compile(r"-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----")
 _BY_CURVE: Final = {"P-256": "ES256", "P-384": "ES384", "P-521": "ES512"}
 
 
@@ -114,22 +112,17 @@ def _read_key(text: str) -> SigningKey:
 
 
 def _read_pem(text: str) -> SigningKey:
-    r"""Parses a private key in PEM. If the text also has a certificate of the key, that gives the thumbprints.
-
-    The two characters `\n` count as a line end, because a key in an environment variable often has them.
-    """
+    """Parses a private key in PEM. If the text also has a certificate of the key, that gives the thumbprints."""
     from cryptography import x509
     from cryptography.hazmat.primitives import hashes, serialization
     from cryptography.hazmat.primitives.asymmetric import rsa
 
-    text = text.replace("\\r", "").replace("\\n", "\n")
-    if (found := _PRIVATE_KEY.search(text)) is None:
-        raise ValueError("no private key")
-    private = serialization.load_pem_private_key(found[0].encode(), None, unsafe_skip_rsa_key_validation=True)
-    key = _import_key(found[0], is_rsa=isinstance(private, rsa.RSAPrivateKey))
+    pem = read_pem(text)
+    private = serialization.load_pem_private_key(pem.key.encode(), None, unsafe_skip_rsa_key_validation=True)
+    key = _import_key(pem.key, is_rsa=isinstance(private, rsa.RSAPrivateKey))
     header = _algorithm_field(key)
-    for pem in _CERTIFICATE.findall(text):
-        certificate = x509.load_pem_x509_certificate(pem.encode())
+    for block in pem.certificates:
+        certificate = x509.load_der_x509_certificate(block.der)
         if certificate.public_key() == private.public_key():
             for digest in (hashes.SHA1(), hashes.SHA256()):  # a name of the certificate, not a proof
                 header |= _thumbprint_field(certificate.fingerprint(digest))

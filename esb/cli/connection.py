@@ -26,6 +26,7 @@ from esb.admin.api.addresses import (
 from esb.admin.api.releases import RELEASE_PATH, TOO_OLD_CODE, is_too_old, read_release
 from esb.cli.terminal import current_user
 from esb.errors import EsbError
+from esb.pem import read_pem
 from esb.redaction import Secrets
 
 if TYPE_CHECKING:
@@ -164,10 +165,9 @@ def _client_tls(certificate: Path) -> ssl.SSLContext:
     from esb.network.tls import client_context
 
     try:
-        text = certificate.read_text("latin-1")
-        own = text[text.index(ssl.PEM_HEADER) : text.index(ssl.PEM_FOOTER) + len(ssl.PEM_FOOTER)]
-        context = client_context(ca_text=own)
-    except OSError, ValueError:
+        own = read_pem(certificate.read_bytes()).certificates[0]
+        context = client_context(ca_text=own.text)
+    except OSError, ValueError, IndexError:
         return client_context()
     context.check_hostname = False
     return context

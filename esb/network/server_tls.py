@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import calendar
 import logging
 import ssl
 import time
@@ -11,6 +10,8 @@ from pathlib import Path
 from typing import Final
 
 from esb.clock import Clock
+from esb.network.pem_files import load_identity, strict_copy
+from esb.pem import not_after
 
 log = logging.getLogger("esb.tls")
 
@@ -47,11 +48,12 @@ class ServerTls:
         context.minimum_version = ssl.TLSVersion.TLSv1_2
         if self._alpn:
             context.set_alpn_protocols(self._alpn)
-        context.load_cert_chain(self._cert, self._key)
+        load_identity(context, self._cert, self._key)
         if self._client_ca is not None:
-            context.load_verify_locations(self._client_ca)
+            with strict_copy(self._client_ca) as copy:
+                context.load_verify_locations(copy)
             context.verify_mode = ssl.CERT_REQUIRED
-        self.expires = not_after(self._cert.read_text("latin-1"))
+        self.expires = not_after(self._cert.read_bytes())
         context.sni_callback = self._on_handshake
         return context
 
@@ -93,52 +95,3 @@ def describe_expiry(expires: float, now: float) -> str:
     """Returns `expires on 2027-03-01`, or `expired on` that day."""
     day = time.strftime("%Y-%m-%d", time.gmtime(expires))
     return f"{'expired' if expires <= now else 'expires'} on {day}"
-
-
-def not_after(pem: str) -> float:
-    """Returns the expiry of the first certificate in a PEM text, in seconds since the epoch. Raises OSError."""
-    return read_validity(pem)[1]
-
-
-def read_validity(pem: str) -> tuple[float, float]:
-    """Returns the beginning and the expiry of the first certificate in a PEM text. Raises OSError."""
-    begin = pem.find("-----BEGIN CERTIFICATE-----")
-    end = pem.find("-----END CERTIFICATE-----", begin)
-    if begin < 0 or end < 0:
-        raise OSError("there is no certificate in the file")
-    try:
-        der = ssl.PEM_cert_to_DER_cert(pem[begin : end + 25])
-        tbs = _read_content(_read_content(der, 0), 0)
-        first = 1 if tbs[0] == 0xA0 else 0  # the version is optional
-        validity = _read_content(_skip_elements(tbs, first + 3), 0)
-        return _read_time(validity), _read_time(_skip_elements(validity, 1))
-    except (ValueError, IndexError) as error:
-        raise OSError("the certificate cannot be read") from error
-
-
-def _read_time(der: bytes) -> float:
-    moment = _read_content(der, 0).decode("ascii")
-    form = "%y%m%d%H%M%SZ" if len(moment) == 13 else "%Y%m%d%H%M%SZ"
-    return float(calendar.timegm(time.strptime(moment, form)))
-
-
-def _content_range(der: bytes, at: int) -> tuple[int, int]:
-    """Returns the start and end offset of the content of the DER element at `at`."""
-    length = der[at + 1]
-    begin = at + 2
-    if length & 0x80:
-        size = length & 0x7F
-        length, begin = int.from_bytes(der[begin : begin + size], "big"), begin + size
-    return begin, begin + length
-
-
-def _read_content(der: bytes, at: int) -> bytes:
-    begin, end = _content_range(der, at)
-    return der[begin:end]
-
-
-def _skip_elements(der: bytes, count: int) -> bytes:
-    at = 0
-    for _ in range(count):
-        at = _content_range(der, at)[1]
-    return der[at:]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ssl
+from contextlib import nullcontext
 from functools import lru_cache
 from pathlib import Path
 from typing import Final
@@ -11,6 +12,7 @@ from msgspec import Struct
 
 from esb.clock import Clock
 from esb.errors import OptionError, Unavailable
+from esb.network.pem_files import load_identity, strict_copy
 from esb.network.server_tls import ServerTls
 
 VERIFY_FLAGS: Final = ssl.VERIFY_X509_TRUSTED_FIRST | ssl.VERIFY_X509_PARTIAL_CHAIN
@@ -64,11 +66,12 @@ def client_context(
     ca: Path | None = None, cert: Path | None = None, key: Path | None = None, *, ca_text: str | None = None
 ) -> ssl.SSLContext:
     """A new context that trusts `ca` or `ca_text`, or else the authorities of the system. Raises OSError."""
-    context = ssl.create_default_context(cafile=ca, cadata=ca_text)
+    with nullcontext() if ca is None else strict_copy(ca) as ca_copy:
+        context = ssl.create_default_context(cafile=ca_copy, cadata=ca_text)
     context.verify_flags = VERIFY_FLAGS
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     if cert is not None:
-        context.load_cert_chain(cert, key)
+        load_identity(context, cert, key)
     return context
 
 

@@ -17,7 +17,8 @@ from esb.config.specs.components import ComponentSpec
 from esb.config.ways import steps_of_config
 from esb.errors import EsbError, join_first
 from esb.groups import group_pairs
-from esb.network.server_tls import EXPIRY_WARNING_S, describe_expiry, read_validity
+from esb.network.server_tls import EXPIRY_WARNING_S, describe_expiry
+from esb.pem import read_validity
 
 LAST_PART_OF_LIFE: Final = 0.25
 """An expiry is a problem in it. Tools renew a short-lived certificate before that."""
@@ -100,8 +101,7 @@ def _read_expiring(control: ControlBus, uses: Mapping[str, Sequence[str]]) -> It
             yield warning, ends - now <= (ends - begins) * LAST_PART_OF_LIFE
 
 
-def _read_pem(control: ControlBus, name: str) -> str:
+def _read_pem(control: ControlBus, name: str) -> str | bytes:
     if not name.startswith("secret:"):
-        return Path(os.path.normpath(control.config.folder / name)).read_text("latin-1")
-    text = "" if control.bus is None else control.bus.services.secret(name)
-    return text.replace("\\r", "").replace("\\n", "\n")
+        return Path(os.path.normpath(control.config.folder / name)).read_bytes()
+    return "" if control.bus is None else control.bus.services.secret(name)

@@ -29,8 +29,8 @@ from esb.engine.routing.compiled_route import all_steps
 from esb.engine.store.outbox.accounting import HOUR_S
 from esb.features.alerts.causes import HeldCause, read_causes
 from esb.features.alerts.records import read_incidents
-from esb.network.server_tls import not_after
 from esb.network.tls import Tls
+from esb.pem import not_after, read_pem
 
 WEEKS: Final = 4
 """The earlier weeks with which the volume of an hour is compared."""
@@ -145,9 +145,9 @@ def list_certificates(config: Config) -> list[CertificateEnd]:
     found: list[CertificateEnd] = []
     for name, is_own in dict(_certificate_files(config)).items():
         with suppress(OSError):
-            text = (config.folder / name).read_text("latin-1")
-            if is_own or text.count("-----BEGIN CERTIFICATE-----") == 1:
-                found.append({"file": name, "ends": format_time(not_after(text))})
+            content = (config.folder / name).read_bytes()
+            if is_own or len(read_pem(content).certificates) == 1:
+                found.append({"file": name, "ends": format_time(not_after(content))})
     return found
 
 

@@ -14,9 +14,7 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key
 from esb_plugins.adapters.as2.options import As2Options
 from msgspec import Struct
 
-from esb import Context, OptionError, SecretMissing
-
-_PEM_START = b"-----BEGIN"
+from esb import Context, OptionError, SecretMissing, read_pem
 
 
 class Identity(NamedTuple):
@@ -60,11 +58,12 @@ def _refuse_own_certificate(options: As2Options, ours: list[Identity], theirs: l
 
 
 @lru_cache(maxsize=16)  # checking a private key is slow, and all partners have the same
-def _read_identity(pem: str) -> Identity:
+def _read_identity(secret: str) -> Identity:
+    pem = read_pem(secret)
     hint = "put an RSA key without a password and its certificate into the secret, both as PEM"
     try:
-        key = load_pem_private_key(pem.encode(), password=None)
-        certificates = x509.load_pem_x509_certificates(pem.encode())
+        key = load_pem_private_key(pem.key.encode(), password=None)
+        certificates = [x509.load_der_x509_certificate(block.der) for block in pem.certificates]
     except (ValueError, TypeError, UnsupportedAlgorithm) as error:
         raise OptionError("key", "the secret lacks a readable key or certificate", hint) from error
     own = [item for item in certificates if item.public_key() == key.public_key()]
@@ -79,7 +78,7 @@ def _read_certificates(options: As2Options, context: Context) -> list[x509.Certi
     for text in options.certificates:
         try:
             is_file = text in options.certificate_files
-            content = (context.folder / text).read_bytes() if is_file else _decode_text(text)
+            content = (context.folder / text).read_bytes() if is_file else text
             certificates.append(_parse_certificate(content))
         except OSError as error:
             raise OptionError("certificate", f'"{text}" cannot be read: {error.strerror}', code="E121") from error
@@ -92,16 +91,16 @@ def _read_certificates(options: As2Options, context: Context) -> list[x509.Certi
     return certificates
 
 
-def _decode_text(text: str) -> bytes:
-    """Returns the DER of a certificate in base64. A cell of a table may have lost the line ends of its PEM."""
-    between_marks = text.split("-----")[2:3]
-    return b64decode("".join(between_marks) or text)
+def _parse_certificate(content: str | bytes) -> x509.Certificate:
+    """Reads the partner's own certificate from PEM, from a file in DER, or from a text in base64.
 
-
-def _parse_certificate(content: bytes) -> x509.Certificate:
-    """Reads the first certificate of a file. The others are of authorities, which must not sign for the partner."""
-    load = x509.load_pem_x509_certificate if _PEM_START in content else x509.load_der_x509_certificate
-    certificate = load(content)
+    The other certificates of a chain are of authorities, which must not sign for the partner.
+    """
+    if chain := read_pem(content).certificates:
+        der = chain[0].der
+    else:
+        der = content if isinstance(content, bytes) else b64decode(content)
+    certificate = x509.load_der_x509_certificate(der)
     if not isinstance(certificate.public_key(), rsa.RSAPublicKey):
         raise ValueError("the key is no RSA key")
     return certificate

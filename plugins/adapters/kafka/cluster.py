@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Iterable, Mapping
 from concurrent.futures import Future
 from contextlib import aclosing, asynccontextmanager, closing, suppress
 from fnmatch import fnmatchcase
+from pathlib import Path
 from typing import Any, Final, Literal
 
 from confluent_kafka import (
@@ -24,7 +25,18 @@ from confluent_kafka.admin import AdminClient, OffsetSpec  # type: ignore[attr-d
 from esb_plugins.adapters.kafka.offsets import Commit, Topic
 from esb_plugins.adapters.kafka.options import PASSWORD_MECHANISMS, KafkaOptions
 
-from esb import Context, DeliveryError, EsbError, Tls, Unauthorized, Unavailable, access_token, check_egress, one_line
+from esb import (
+    Context,
+    DeliveryError,
+    EsbError,
+    Tls,
+    Unauthorized,
+    Unavailable,
+    access_token,
+    check_egress,
+    one_line,
+    read_pem,
+)
 
 ANSWER_TIMEOUT_S: Final = 10.0
 """Time limit for an answer of the cluster."""
@@ -120,9 +132,7 @@ class Cluster:
             self._admins.append(await asyncio.to_thread(AdminClient, settings))
         except KafkaException as error:
             text = error.args[0].str()
-            files = [
-                f" ({path})" for name, path in self.settings.items() if name.endswith(".location") and name in text
-            ]
+            files = [f" ({file})" for setting, file in _list_tls_files(options, context).items() if setting in text]
             raise Unavailable(f"{self.brokers}: {text}{''.join(files)}", code="D413") from error
         except DeliveryError:
             raise
@@ -326,14 +336,21 @@ def _settings(options: KafkaOptions, context: Context) -> dict[str, Any]:
         settings["sasl.password"] = context.secret(options.password)
     elif has_login:
         settings["sasl.mechanism"] = "OAUTHBEARER"
-    tls = options.tls
-    if isinstance(tls, Tls):
-        files = {"ca": tls.ca, "certificate": tls.cert, "key": tls.key}
-        for name in filter(None, files.values()):
-            if not (context.folder / name).is_file():
-                raise Unavailable(f"{options.brokers}: the file {context.folder / name} of tls is missing", code="D413")
-        settings |= {f"ssl.{kind}.location": str(context.folder / name) for kind, name in files.items() if name}
+    for setting, file in _list_tls_files(options, context).items():
+        try:
+            settings[setting] = read_pem(file.read_bytes()).text
+        except OSError as error:
+            raise Unavailable(f"{options.brokers}: {file} cannot be read: {error.strerror}", code="D413") from error
+        if not settings[setting]:
+            raise Unavailable(f"{options.brokers}: {file} has no certificate or key in PEM", code="D413")
     return settings
+
+
+def _list_tls_files(options: KafkaOptions, context: Context) -> dict[str, Path]:
+    """Returns the files of `tls`, by the setting that takes their text."""
+    tls = options.tls if isinstance(options.tls, Tls) else Tls()
+    names = {"ssl.ca.pem": tls.ca, "ssl.certificate.pem": tls.cert, "ssl.key.pem": tls.key}
+    return {setting: context.folder / name for setting, name in names.items() if name}
 
 
 @asynccontextmanager

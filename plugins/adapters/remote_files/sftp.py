@@ -39,7 +39,7 @@ from esb_plugins.file_kit.file_modes import folder_mode
 from esb_plugins.file_kit.large_listings import process_listing, share_loop
 from esb_plugins.file_kit.source_rules import IS_LINK, NOT_A_FILE
 
-from esb import Context, Unauthorized, Unavailable, describe, keep_alive, unreachable
+from esb import Context, Unauthorized, Unavailable, describe, keep_alive, read_pem, unreachable
 
 T = TypeVar("T")
 _STATUS_NAMES: Final = {
@@ -343,7 +343,7 @@ async def log_in(options: SftpOptions, context: Context) -> Login:
 
 def _read_key(text: str, passphrase: str | None) -> list[asyncssh.SSHKey]:
     try:
-        return [asyncssh.import_private_key(f"{text}\n", passphrase)]
+        return [asyncssh.import_private_key(read_pem(text).key, passphrase)]
     except ValueError as error:
         reason = f"the secret of key is not a private key that can be used (OpenSSH or PEM format): {error}"
         raise Unauthorized(reason, code="D432") from None

@@ -4,7 +4,7 @@ a message is never used."""
 from __future__ import annotations
 
 import re
-from base64 import b64decode
+from base64 import b64decode, b64encode
 from collections import defaultdict
 from collections.abc import Sequence
 from copy import deepcopy
@@ -21,13 +21,12 @@ from esb_plugins.adapters.soap.security import BASE64, SECURITY, TIMESTAMP, USER
 from esb_plugins.formats.xml.parser import Element
 from lxml import etree
 
-from esb import Unavailable, sized_cache
+from esb import Unavailable, read_pem, sized_cache
 
 DS: Final = "{http://www.w3.org/2000/09/xmldsig#}"
 MAX_REFERENCES: Final = 32
 _WSU_ID: Final = f"{{{WSU}}}Id"
 _X509: Final = f"{OASIS}-x509-token-profile-1.0#X509v3"
-_CERTIFICATE: Final = re.compile(rb"-----BEGIN CERTIFICATE-----([^-]+)-----END CERTIFICATE-----")
 _RSA_KEY_OID: Final = bytes.fromhex("06092a864886f70d010101")
 _REFERENCE: Final = re.compile(r"#[A-Za-z_0-9][\w.-]*", re.ASCII)
 _TRANSFORMS: Final[Any] = xmlsec.constants
@@ -47,10 +46,10 @@ def _read(file: Path) -> bytes:
 
 
 def read_certificate(file: Path) -> str:
-    """The first certificate of a PEM file, in Base64. Raises Unavailable."""
-    found = _CERTIFICATE.search(_read(file))
+    """The holder's own certificate in a PEM file, in Base64. Raises Unavailable."""
+    chain = read_pem(_read(file)).certificates
     try:
-        text = b"".join(found[1].split()).decode() if found else ""
+        text = b64encode(chain[0].der).decode() if chain else ""
         _public_key(text)
     except (xmlsec.Error, ValueError) as error:
         raise Unavailable(f"{file.name} is not a certificate in PEM", code="D413") from error
@@ -65,7 +64,7 @@ def _public_key(certificate: str) -> Any:
 @lru_cache(16)
 def _private_key(pem: bytes, password: str) -> Any:
     # Without a password OpenSSL would ask for one on the terminal.
-    return xmlsec.Key.from_memory(pem, _TRANSFORMS.KeyDataFormatPem, password or "-")
+    return xmlsec.Key.from_memory(read_pem(pem).key.encode(), _TRANSFORMS.KeyDataFormatPem, password or "-")
 
 
 def sign(envelope: SoapEnvelope, options: Sign, folder: Path, password: str) -> None:
