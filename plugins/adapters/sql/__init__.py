@@ -79,7 +79,7 @@ def check_export(options: SqlSource, context: Context) -> None:
 
 async def probe(options: SqlSource | SqlTarget, context: Context) -> str:
     """Connects to the database as a test, and returns a text about the result."""
-    from esb_plugins.adapters.sql.drivers.connecting import probe_database
+    from esb_plugins.adapters.sql.probe import probe_database
 
     return await probe_database(with_plain_names(options), context)
 

@@ -34,6 +34,7 @@ Kind = Literal[
 `local` is a date with a time and without an offset, `instant` one with an offset, `zoned` one that keeps its offset."""
 
 _BEYOND_16_BITS: Final = re.compile("[\U00010000-\U0010ffff]")
+_ORACLE_CHARSET: Final = re.compile(r"MSWIN(\d+)|ISO8859P(\d+)|US7ASCII")
 _INFINITE: Final = ("infinity", "-infinity")
 _NOT_FINITE: Final = re.compile(r"nan|[-+]?inf(?:inity)?", re.IGNORECASE)
 _FOR_TEXT: Final = ("any", "text", "set", "loose")
@@ -109,6 +110,14 @@ class Column(Struct, frozen=True):
     def is_plain(self) -> bool:
         """Whether `kind` and `scale` are all that a value is checked by."""
         return not (self.is_array or self.length or self.max_bytes or self.encoding or self.bounds or self.replaces)
+
+
+def encoding_of(charset: object) -> str | None:
+    """Python's name for a code page of SQL Server or a character set of Oracle; None for Unicode and unknown ones."""
+    if isinstance(charset, int):
+        return f"cp{charset}" if 0 < charset < 1300 else None
+    found = _ORACLE_CHARSET.search(str(charset))
+    return found and (f"cp{found[1]}" if found[1] else f"iso8859-{found[2]}" if found[2] else "ascii")
 
 
 def without_empty(columns: Sequence[Column], named: Sequence[Sequence[Any]]) -> list[Column]:

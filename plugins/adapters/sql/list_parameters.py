@@ -17,7 +17,9 @@ from esb_plugins.adapters.sql.address import Kind, parse_address
 from esb_plugins.adapters.sql.columns import Column
 from esb_plugins.adapters.sql.database import Database, bad_value
 from esb_plugins.adapters.sql.options import SqlTarget, only_reads
-from esb_plugins.adapters.sql.statement_columns import Node, change_of, items_of, nodes_of, path_of
+from esb_plugins.adapters.sql.parameter_places import ColumnPlace, find_uses
+from esb_plugins.adapters.sql.statement_columns import change_of
+from esb_plugins.adapters.sql.statement_nodes import Node, items_of, nodes_of, path_of
 from esb_plugins.adapters.sql.statements import PARAMETER, Dialect
 from esb_plugins.adapters.sql.table_changes import ask_about
 from msgspec import Struct
@@ -137,7 +139,8 @@ async def read_list_guards(
     change = change_of(sql, kind, database.dialect.fold)
     if compared and change is not None:
         documents = {name.lower() for name, *_ in await ask_about(database, database.dialect.json_columns, change.name)}
-        stored = {(names[parameter.number], str(column).lower()) for parameter, column in change.assigned.items()}
+        uses = find_uses(sql, kind)
+        stored = {(names[use.number], str(use.place.key).lower()) for use in uses if isinstance(use.place, ColumnPlace)}
         compared = [item for item in compared if item.column not in documents]
         compared = [item for item in compared if (names[item.number], item.column) not in stored]
     guards = []

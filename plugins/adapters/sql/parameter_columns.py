@@ -6,12 +6,16 @@ from collections.abc import Awaitable, Mapping, Sequence
 from typing import Final
 
 from esb_plugins.adapters.sql.address import Kind, parse_address
-from esb_plugins.adapters.sql.columns import Column
+from esb_plugins.adapters.sql.columns import Column, encoding_of
 from esb_plugins.adapters.sql.database import ConnectionLost, Database
+from esb_plugins.adapters.sql.declared_types import DeclaredType, column_of_type
 from esb_plugins.adapters.sql.list_parameters import find_comparisons
 from esb_plugins.adapters.sql.options import SqlTarget
-from esb_plugins.adapters.sql.statement_columns import change_of, comparisons_of, key_parameters
+from esb_plugins.adapters.sql.parameter_places import ArgumentPlace, ColumnPlace, Place, find_uses
+from esb_plugins.adapters.sql.statement_columns import comparisons_of, key_parameters
 from esb_plugins.adapters.sql.statements import words_of
+from esb_plugins.adapters.sql.table_changes import ask_about
+from msgspec import Struct
 from msgspec.structs import replace
 
 from esb import DatabaseZones, Unauthorized, Unavailable
@@ -19,17 +23,48 @@ from esb import DatabaseZones, Unauthorized, Unavailable
 _NUMBERS: Final = frozenset(("exact", "double", "float32", "float64", "finite"))
 
 
+class ParameterColumns(Struct, frozen=True):
+    """The columns, variables and arguments by which the parameters of a statement are checked, by their numbers.
+
+    `first` is the one that gets the parameter itself, and so decides how it is bound. The `further` ones get it later.
+    The `unchecked` parameters go into a value or a place whose type is not known.
+    """
+
+    first: dict[int, Column]
+    further: list[tuple[int, Column]]
+    unchecked: set[int]
+
+
 async def read_parameter_columns(
     options: SqlTarget, database: Database, sql: str, zones: DatabaseZones
-) -> dict[int, Column]:
-    """Maps the number of each parameter to the column that the statement stores it in or compares it with, if the
-    database could take the value for another.
+) -> ParameterColumns:
+    """Finds the columns that the statement stores each parameter in, or compares it with if the database could take
+    the value for another.
     """
     kind = parse_address(options.sql).kind
-    assigned = await _assigned_columns(database, sql, kind)
-    if not database.dialect.converts_loosely:
-        return assigned
-    return await _compared_columns(database, sql, kind, zones) | assigned
+    catalogue = _Catalogue(database)
+    first: dict[int, Column] = {}
+    further = []
+    unchecked = set()
+    for use in find_uses(sql, kind, database.dialect.fold):
+        found = await catalogue.find_column(use.place)
+        column = None if found is None else _for_parameter(found, is_added=use.is_added)
+        if column is not None and use.number in first:
+            further.append((use.number, column))
+        elif column is not None:
+            first[use.number] = column
+        elif not _is_checked_elsewhere(use.place, kind):
+            unchecked.add(use.number)
+    if database.dialect.converts_loosely:
+        first = await _compared_columns(database, sql, kind, zones) | first
+    return ParameterColumns(first, further, unchecked)
+
+
+def _is_checked_elsewhere(place: Place | None, kind: Kind) -> bool:
+    """Whether an unknown place does no harm: a column follows a cast, and PostgreSQL reports the types of arguments."""
+    if isinstance(place, DeclaredType):
+        return not place.is_variable
+    return isinstance(place, ArgumentPlace) and kind == "postgresql"
 
 
 def find_needed_parameters(sql: str, kind: Kind, columns: Mapping[int, Column]) -> list[int]:
@@ -37,8 +72,7 @@ def find_needed_parameters(sql: str, kind: Kind, columns: Mapping[int, Column]) 
 
     A comparison with NULL finds no row, and a sum with it erases the old value. A statement with OR may provide for it.
     """
-    change = change_of(sql, kind)
-    added = [parameter.number for parameter in change.assigned if parameter.is_added] if change else []
+    added = [use.number for use in find_uses(sql, kind) if use.is_added]
     comparisons = [] if _has_alternatives(sql, kind) else find_comparisons(sql, kind)
     compared = [item.number for item in comparisons if item.sign == "BETWEEN" or (item.is_plain and item.sign != "<=>")]
     key = key_parameters(sql, kind, {number: column.name for number, column in columns.items()})
@@ -49,7 +83,7 @@ def _has_alternatives(sql: str, kind: Kind) -> bool:
     return "OR" in words_of(sql, kind)
 
 
-async def _if_visible(columns: Awaitable[Sequence[Column]]) -> Sequence[Column]:
+async def _if_visible[T](columns: Awaitable[Sequence[T]]) -> Sequence[T]:
     """Awaits a query for columns, and returns none if the database refuses it."""
     try:
         return await columns
@@ -80,25 +114,64 @@ async def _compared_columns(database: Database, sql: str, kind: Kind, zones: Dat
     return found
 
 
-async def _assigned_columns(database: Database, sql: str, kind: Kind) -> dict[int, Column]:
-    change = change_of(sql, kind, database.dialect.fold)
-    if change is None or not change.assigned:
-        return {}
-    columns = await _if_visible((database.arguments if change.is_call else database.columns)(change.name))
-    known: dict[str | int, Column] = {column.name.lower(): column for column in columns}
-    for place, column in enumerate(columns):
-        known[place] = known[column.name] = column
-    found = {}
-    for parameter, key in change.assigned.items():
-        target = known.get(key) or known.get(str(key).lower())
-        if target is None:
-            continue
-        if parameter.is_added and target.kind in ("exact", "double"):
-            found[parameter.number] = Column(target.name, target.kind, target.scale)
-        elif parameter.is_added and target.kind in _NUMBERS:
-            found[parameter.number] = Column(target.name, "exact")
-        elif not parameter.is_added and target.kind == "binary":
-            found[parameter.number] = Column(target.name, "raw")
-        elif not parameter.is_added:
-            found[parameter.number] = replace(target, replaces=())
-    return found
+class _Catalogue:
+    """Finds the column for each place of a statement. It reads each table and each procedure once."""
+
+    def __init__(self, database: Database) -> None:
+        self._database = database
+        self._tables: dict[str, Sequence[Column]] = {}
+        self._procedures: dict[str, Sequence[Column]] = {}
+
+    async def find_column(self, place: Place | None) -> Column | None:
+        match place:
+            case ColumnPlace():
+                return await self._column_of_table(place)
+            case ArgumentPlace(procedure, key):
+                if procedure not in self._procedures:
+                    self._procedures[procedure] = await _if_visible(self._database.arguments(procedure))
+                return _find(self._procedures[procedure], key)
+            case DeclaredType():
+                return await self._column_of_type(place)
+            case None:
+                return None
+
+    async def _column_of_table(self, place: ColumnPlace) -> Column | None:
+        for table in place.tables:
+            if table not in self._tables:
+                self._tables[table] = await _if_visible(self._database.columns(table))
+            columns = self._tables[table]
+            query = self._database.dialect.given_columns
+            if query and 0 < place.count < len(columns):
+                given = {name for (name,) in await _if_visible(ask_about(self._database, query, table))}
+                columns = [column for column in columns if column.name in given]
+                if len(columns) != place.count:
+                    return None
+            column = _find(columns, place.key)
+            if column is not None:
+                return column
+        return None
+
+    async def _column_of_type(self, declared: DeclaredType) -> Column | None:
+        dialect = self._database.dialect
+        column = column_of_type(declared, dialect)
+        if column is None or not (declared.has_code_page and dialect.code_page):
+            return column
+        found = await self._database.fetch(dialect.code_page, (), 1)
+        return replace(column, encoding=encoding_of(found.values[0][0])) if found.values else column
+
+
+def _find(columns: Sequence[Column], key: str | int) -> Column | None:
+    """Finds a column by its position, or by its name: in the same letter case if there is one, else in any."""
+    if isinstance(key, int):
+        return columns[key] if key < len(columns) else None
+    alike = [column for column in columns if column.name.lower().lstrip("@") == key.lower().lstrip("@")]
+    return next((column for column in alike if column.name == key), alike[0] if alike else None)
+
+
+def _for_parameter(column: Column, *, is_added: bool) -> Column | None:
+    """Returns the rules of a column that hold for a parameter. A part of a sum need only keep the digits."""
+    if not is_added:
+        return Column(column.name, "raw") if column.kind == "binary" else replace(column, replaces=())
+    if column.kind in ("exact", "double"):
+        return Column(column.name, column.kind, column.scale)
+    return Column(column.name, "exact") if column.kind in _NUMBERS else None

@@ -8,7 +8,7 @@ from typing import Final
 
 from esb_plugins.adapters.sql.address import Kind
 from esb_plugins.adapters.sql.database import Database, Values
-from esb_plugins.adapters.sql.statement_columns import Node, nodes_of, path_of
+from esb_plugins.adapters.sql.statement_nodes import Node, nodes_of, path_of
 from esb_plugins.adapters.sql.statements import PARAMETER
 from esb_plugins.adapters.sql.table_changes import count_rows
 from msgspec import Struct

@@ -25,6 +25,13 @@ PAGES = {
         ("nests_queries", False, QUERIES("with-common-table-expression")),
         ("compares_rows", False, QUERIES("from")),
         ("counts_changes", False, STATEMENTS("set-nocount")),
+        ("language", "T-SQL", ELEMENTS("declare-local-variable")),
+        (
+            "code_page",
+            "'CodePage'",
+            MICROSOFT + "t-sql/functions/collation-functions-collationproperty-transact-sql.md",
+        ),
+        ("given_columns", "is_identity = 0 AND is_computed = 0", STATEMENTS("insert")),
         ("table_lock", "WITH (UPDLOCK, HOLDLOCK)", HINTS),
         ("writer_lock", "WITH (TABLOCKX, HOLDLOCK)", HINTS),
         (
@@ -48,6 +55,7 @@ PAGES = {
     "ORACLE": [
         ("ping", "FROM dual", ORACLE + "cd/B19306_01/server.102/b14200/queries009.htm"),
         ("has_empty_string", False, RELEASES + "19/sqlrf/Nulls.html"),
+        ("language", "PL/SQL", RELEASES + "19/lnpls/plsql-data-types.html"),
         ("minus", "MINUS", ORACLE + "database/122/SQLRF/The-UNION-ALL-INTERSECT-MINUS-Operators.htm"),
         ("writer_lock", "IN EXCLUSIVE MODE", ORACLE + "cd/B19306_01/appdev.102/b14261/locktable_statement.htm"),
         (

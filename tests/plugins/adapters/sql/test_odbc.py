@@ -395,6 +395,24 @@ async def test_an_empty_key_is_refused_only_where_it_is_null(options, product, o
         assert await outcomes(target, [{"v": ""}, {"v": "B1"}]) == [outcome, "Receipt"]
 
 
+async def test_a_variable_of_sql_server_replaces_no_letter_on_the_way_to_a_unicode_column(monkeypatch):
+    connection = connect_to(monkeypatch, SQL_SERVER, ("nvarchar", str, 3, 0))
+    execute = connection.execute
+    connection.execute = lambda sql, *values: connection._with([(1252,)]) if "DB_NAME" in sql else execute(sql, *values)
+    async with opened(DB, statement="DECLARE @v varchar(9) = :v IF 1 = 1 INSERT t (v) VALUES (@v)") as target:
+        found = await outcomes(target, [{"v": "Ża"}, {"v": "Zoës"}, {"v": "Zoë"}])
+    assert found == ["Rejected", "Rejected", "Receipt"]
+
+
+async def test_values_without_a_list_of_columns_skip_the_identity_of_sql_server(monkeypatch):
+    connection = connect_to(monkeypatch, SQL_SERVER, ("nvarchar", str, 3, 0))
+    connection.description.insert(0, ("id", int, None, 10, 10, 0, False))
+    execute = connection.execute
+    connection.execute = lambda sql, *values: connection._with([("v",)]) if "identity" in sql else execute(sql, *values)
+    async with opened(DB, statement="INSERT t VALUES (:v)") as target:
+        assert await outcomes(target, [{"v": "abc"}, {"v": "1234"}]) == ["Receipt", "Rejected"]
+
+
 @pytest.mark.parametrize(
     ("product", "column", "stored"),
     [

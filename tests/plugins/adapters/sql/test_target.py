@@ -286,6 +286,36 @@ async def test_the_parameters_of_on_conflict_and_merge_are_checked(db: Server) -
             assert await outcomes(target, [{"span": "P2DT3H"}, {"span": "P2D"}]) == ["Rejected", "Receipt"]
 
 
+async def refuses_rounding(db: Server, *statements: str) -> None:
+    db.run("CREATE TABLE t (id int, price decimal(9,2), wide decimal(9,4)); INSERT INTO t VALUES (1, 0, 0)")
+    for statement in statements:
+        async with opened(db, statement=statement) as target:
+            found = await outcomes(target, [{"price": 1.005}, {"price": 1.5}])
+        assert (found, db.run("SELECT DISTINCT price FROM t")) == (["Rejected", "Receipt"], ["1.50"]), statement
+        db.run("UPDATE t SET price = 0")
+
+
+@on("postgresql", "psqlodbc")
+async def test_postgresql_rounds_no_parameter_of_merge_or_with(db: Server) -> None:
+    await refuses_rounding(
+        db,
+        "MERGE INTO t USING (VALUES (1, :price::numeric)) s (id, p) ON t.id = s.id "
+        "WHEN MATCHED THEN UPDATE SET wide = s.p, price = s.p",
+        "WITH done AS (UPDATE t SET price = :price RETURNING id) UPDATE t SET id = 0 WHERE id < 0",
+        "UPDATE t SET price = s.p FROM (SELECT CAST(:price AS numeric) AS p) s",
+    )
+
+
+@on("mariadb")
+async def test_mariadb_rounds_no_parameter_of_a_block_or_a_join(db: Server) -> None:
+    await refuses_rounding(
+        db,
+        "BEGIN NOT ATOMIC DECLARE p decimal(9,2) DEFAULT :price; UPDATE t SET wide = p, price = round(p, 2); END",
+        "BEGIN NOT ATOMIC DELETE FROM t; IF ROW_COUNT() > 0 THEN INSERT INTO t (price) VALUES (:price); END IF; END",
+        "UPDATE t AS old JOIN (SELECT :price AS p) s SET old.price = s.p",
+    )
+
+
 @on("mariadb")
 async def test_a_procedure_of_mariadb_rounds_no_argument_and_still_takes_its_own_forms(db: Server) -> None:
     db.run("""CREATE TABLE t (price decimal(9,2), due date, scan blob);
