@@ -399,6 +399,7 @@ SQL_BESIDE = {
         "replace": ("table",),
         "procedure": (),
         "arguments": ("procedure",),
+        "outputs": ("procedure",),
         "return_code": ("procedure",),
         "no_row": ("statement",),
         "statement": (),

@@ -61,6 +61,7 @@ class Column(Struct, frozen=True):
     length: int | None = None
     """The most characters of a text; the exact number of bytes of a binary value."""
     max_bytes: int | None = None
+    """The most bytes of a text, in `encoding` or else in UTF-8."""
     encoding: str | None = None
     """Python's name of a character set in which the database would replace the letters that it lacks."""
     bounds: range | None = None
@@ -82,6 +83,8 @@ class Column(Struct, frozen=True):
     """No type says whether a value is a time, so its letters do."""
     lacks_empty: bool = False
     """The column takes strings, but has no empty one, as a UUID or a text of Oracle."""
+    output_type: str | None = None
+    """For an OUTPUT parameter of a procedure, the type with which a variable for its value is declared."""
 
     def in_zones(self, zones: DatabaseZones) -> Column:
         """Returns a copy of the column, and of its parts, that uses these time zones."""
@@ -183,10 +186,10 @@ def _check_limits(value: Any, column: Column) -> None:
     if isinstance(value, str):
         if column.length is not None and len(value) > column.length:  # a database cuts spaces without an error
             raise ValueError(f"it is too long: the column keeps {column.length} characters")
-        if column.max_bytes is not None and len(value.encode()) > column.max_bytes:
-            raise ValueError(f"it is too long: the column keeps {column.max_bytes} bytes")
         if column.encoding and value.encode(column.encoding, "replace").decode(column.encoding) != value:
             raise ValueError(f"it has a character that the character set of the column lacks, {column.encoding}")
+        if column.max_bytes is not None and len(value.encode(column.encoding or "utf-8")) > column.max_bytes:
+            raise ValueError(f"it is too long: the column keeps {column.max_bytes} bytes")
 
 
 def _array(value: list[Any] | str, element: Column) -> Any:

@@ -226,6 +226,15 @@ class CopyingDatabase(Protocol):
 
 
 @runtime_checkable
+class MultiResultDatabase(Protocol):
+    """A connection that can read more than the first result of a request."""
+
+    async def fetch_ends(self, sql: str, values: Values, count: int, /) -> list[Rows]:
+        """The first `count` rows of the first and of the last result. A single result is listed once."""
+        ...
+
+
+@runtime_checkable
 class BatchingDatabase(Database, Protocol):
     """A connection that gets the results for many rows in few round trips."""
 

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping
 from typing import Annotated, Any, Final, Literal
 from zoneinfo import ZoneInfo
 
 from esb_plugins.adapters.sql.address import Kind, kind_of, parse_address
+from esb_plugins.adapters.sql.calls import drops_return_code, find_obstacle, has_call
 from esb_plugins.adapters.sql.names import plain_column, plain_path, table_and_column
 from esb_plugins.adapters.sql.statements import PARAMETER, bind_names, words_of
 from msgspec import Meta, Struct
@@ -37,6 +39,7 @@ _LOCAL_CLOCKS: Final = frozenset(
 PATH_KEYS: Final = ("table", "id_table", "procedure")
 COLUMN_KEYS: Final = ("key", "growing", "payload", "upsert", "replace", "id_column", "response_column")
 _CHANGES: Final = frozenset(("INSERT", "UPDATE", "DELETE", "MERGE", "INTO"))
+_PARAMETER_NAME: Final = re.compile(r"@?[\w$#]+")
 
 
 class SqlOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
@@ -73,7 +76,8 @@ class SqlTarget(SqlOptions, frozen=True, forbid_unknown_fields=True, kw_only=Tru
     replace: str | tuple[str, ...] | None = None
     lines: dict[str, str] = {}
     procedure: str | None = None
-    arguments: tuple[str, ...] = ()
+    arguments: tuple[str, ...] | dict[str, str] = ()
+    outputs: tuple[str, ...] = ()
     return_code: Literal["check", "ignore"] | None = None
     statement: str | None = None
     no_row: Literal["accept"] | None = None
@@ -105,6 +109,16 @@ def with_plain_names[T: SqlOptions](options: T) -> T:
 def names_of(option: str | tuple[str, ...]) -> tuple[str, ...]:
     """Returns an option that is one name or a list of names as a tuple of names."""
     return (option,) if isinstance(option, str) else option
+
+
+def argument_fields(options: SqlTarget) -> tuple[str, ...]:
+    """Returns the fields that the procedure gets, by place or by name."""
+    return tuple(options.arguments.values()) if isinstance(options.arguments, dict) else options.arguments
+
+
+def plain_name(parameter: str) -> str:
+    """Returns the name of a procedure's parameter without the @ of SQL Server."""
+    return parameter.removeprefix("@")
 
 
 def scope_of(options: SqlTarget) -> tuple[str, ...]:
@@ -150,7 +164,7 @@ def writes(options: SqlTarget) -> bool:
 def returns_rows(options: SqlTarget) -> bool:
     """Whether the statement or the procedure is known to return rows."""
     words = _words(options)
-    return options.rows is not None or is_select(words) or "RETURNING" in words
+    return options.rows is not None or bool(options.outputs) or is_select(words) or "RETURNING" in words
 
 
 def responds(options: SqlTarget) -> Literal["no", "yes", "once"]:
@@ -204,11 +218,9 @@ def check_target(options: SqlTarget) -> None:
             "id_column", "id_column is not needed, because with replace a repeat does no harm", "leave id_column out"
         )
     _check_lines(options)
-    _need_beside(options, "arguments", "procedure")
-    _need_beside(options, "return_code", "procedure")
+    _check_arguments(options)
+    _check_return_code(options, kind)
     _need_beside(options, "no_row", "statement")
-    if options.return_code is not None and kind != "odbc":
-        raise OptionError("return_code", "return_code is for ODBC", "leave it out")
     _need_beside(options, "id_table", "id_column")
     if options.table is None:
         _need_beside(options, "id_column", "id_table")
@@ -225,14 +237,8 @@ def check_target(options: SqlTarget) -> None:
 
 def warnings_of(options: SqlOptions) -> Iterator[OptionError]:
     """Finds a return code that nobody reads, and SQL for MariaDB that reads the clock without `time_zone`."""
-    is_odbc = kind_of(options.sql) == "odbc"
-    if is_odbc and isinstance(options, SqlTarget) and options.procedure and options.return_code is None:
-        text = "a procedure that reports a failure by RETURN counts as delivered"
-        answers = [
-            ('return_code = "check"', "SQL Server, and only 0 means success"),
-            ('return_code = "ignore"', "the procedure raises its errors"),
-        ]
-        yield OptionError("procedure", text, "add one of these lines to the target", code="W841", answers=answers)
+    if isinstance(options, SqlTarget):
+        yield from _return_code_warnings(options)
     if kind_of(options.sql) == "mariadb" and options.time_zone is None:
         for option in ("query", "where", "mark", "statement"):
             if clocks := _LOCAL_CLOCKS.intersection(words_of(getattr(options, option, None) or "", "mariadb")):
@@ -242,6 +248,18 @@ def warnings_of(options: SqlOptions) -> Iterator[OptionError]:
                     ('time_zone = "UTC"', "if the application keeps its times in UTC"),
                 ]
                 yield OptionError(option, text, "add one of these lines", code="W840", answers=answers)
+
+
+def _return_code_warnings(options: SqlTarget) -> Iterator[OptionError]:
+    statement = options.statement or ""
+    is_undecided = kind_of(options.sql) == "odbc" and options.return_code is None
+    if is_undecided and (options.procedure or drops_return_code(statement)):
+        text = "a procedure that reports a failure by RETURN counts as delivered"
+        answers = [('return_code = "ignore"', "the procedure raises its errors")]
+        if find_obstacle(statement) is None:
+            answers.insert(0, ('return_code = "check"', "SQL Server, and only 0 means success"))
+        option = "procedure" if options.procedure else "statement"
+        yield OptionError(option, text, "add one of these lines to the target", code="W841", answers=answers)
 
 
 def named_zone(options: SqlOptions) -> str | None:
@@ -279,6 +297,35 @@ def _check_export(options: SqlSource, kind: Kind) -> None:
     for option in ("table", "where", "key", "growing", "overlap", "start", "mark", "delete", "listen", "payload"):
         if getattr(options, option) != getattr(plain, option):
             raise OptionError(option, f"an export takes all rows of its query, and no {option}", "leave it out")
+
+
+def _check_arguments(options: SqlTarget) -> None:
+    _need_beside(options, "arguments", "procedure")
+    _need_beside(options, "outputs", "procedure")
+    if options.outputs and options.arguments and isinstance(options.arguments, tuple):
+        hint = 'write each as PARAMETER = "FIELD", for example arguments = { number = "order_no" }'
+        raise OptionError("arguments", "beside outputs, the arguments need the names of their parameters", hint)
+    named = options.arguments if isinstance(options.arguments, dict) else {}
+    for option, names in (("arguments", list(named)), ("outputs", list(options.outputs))):
+        folded = [plain_name(name).lower() for name in names]
+        for name, plain in zip(names, folded, strict=True):
+            if not _PARAMETER_NAME.fullmatch(name):
+                raise OptionError(option, f'"{name}" is not the name of a parameter', "write it without quotes or type")
+            if folded.count(plain) > 1:
+                raise OptionError(option, f"{option} names the parameter {name} twice", "keep one")
+
+
+def _check_return_code(options: SqlTarget, kind: Kind) -> None:
+    if options.return_code is None:
+        return
+    if kind != "odbc":
+        raise OptionError("return_code", "return_code is for ODBC", "leave it out")
+    if options.procedure is None and not has_call(options.statement or ""):
+        raise OptionError("return_code", "return_code needs procedure, or a statement with EXEC", "leave it out")
+    obstacle = find_obstacle(options.statement or "")
+    if options.return_code == "check" and obstacle:
+        text = f"esb tests the return codes at the end of the statement, but {obstacle}"
+        raise OptionError("return_code", text, 'test each code behind its EXEC, and write return_code = "ignore"')
 
 
 def _check_lines(options: SqlTarget) -> None:

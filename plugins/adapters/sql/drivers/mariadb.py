@@ -32,7 +32,14 @@ from esb_plugins.adapters.sql.database import (
     bad_value,
     error_of,
 )
-from esb_plugins.adapters.sql.dialects import CHECKED_JSON, MARIADB, OF_TABLE, STRICT_MODE, WITHOUT_TRANSACTIONS
+from esb_plugins.adapters.sql.dialects import (
+    CHECKED_JSON,
+    MARIADB,
+    MARIADB_ARGUMENTS,
+    OF_TABLE,
+    STRICT_MODE,
+    WITHOUT_TRANSACTIONS,
+)
 from esb_plugins.adapters.sql.drivers.byte_limit import limit_received
 from esb_plugins.adapters.sql.drivers.error_states import mariadb_state
 from esb_plugins.adapters.sql.names import schema_and_name
@@ -46,10 +53,6 @@ from esb import Context, DeliveryError, EsbError, Unavailable, keep_alive
 COLUMNS: Final = f"""SELECT column_name, data_type, column_type, coalesce(numeric_scale, datetime_precision),
   character_maximum_length, column_key = 'UNI', is_nullable = 'YES', extra LIKE '%auto_increment%'
 FROM information_schema.columns {OF_TABLE} ORDER BY ordinal_position"""
-ARGUMENTS: Final = f"""SELECT parameter_name, data_type, dtd_identifier, coalesce(numeric_scale, datetime_precision),
-  character_maximum_length, 0, 1, 0
-FROM information_schema.parameters {OF_TABLE.replace("table_", "specific_")} AND routine_type = 'PROCEDURE'
-ORDER BY ordinal_position"""
 
 _WITHOUT_EMPTY: Final = ("uuid", "inet4", "inet6")
 _KINDS: Final[dict[str, Kind]] = {
@@ -141,9 +144,16 @@ def _trait(field: Any) -> Trait | None:
 
 
 def describe(
-    name: str, type_: str, declared: str, scale: int | None, length: int, is_unique: int, takes_null: int, counts: int
+    name: str,
+    type_: str,
+    declared: str,
+    scale: int | None,
+    length: int,
+    is_unique: int = 0,
+    takes_null: int = 1,
+    counts: int = 0,
 ) -> Column:
-    """Builds the `Column` for a row of the catalogue query `COLUMNS` or `ARGUMENTS`."""
+    """Builds the `Column` for a row of the catalogue query `COLUMNS` or `MARIADB_ARGUMENTS`."""
     column = Column(name, _KINDS.get(type_, "any"), None if scale is None else int(scale), is_unique=bool(is_unique))
     if type_ in _CUT_AT_THEIR_LENGTH:
         return replace(column, length=length)
@@ -331,7 +341,8 @@ class Mariadb:
 
     async def arguments(self, procedure: str) -> Sequence[Column]:
         schema, name = schema_and_name(procedure)
-        return [describe(*row) for row in (await self._run(ARGUMENTS, (schema, name))).rows]
+        found = (await self._run(MARIADB_ARGUMENTS, (schema, name))).rows
+        return [replace(describe(*row), output_type=output_type) for output_type, *row in found]
 
     async def begin(self, *, lazily: bool = False) -> None:
         with self._errors():

@@ -49,10 +49,15 @@ class StandIn:
     def execute(self, sql: str, values: Any = ()) -> StandIn:
         self.statements.append(sql)
         self.written += values if sql.startswith("INSERT") else []
+        if "sys.parameters" in sql:
+            return self._with([])
         return self._with([("v", 1252)] if "CodePage" in sql else [("WE8ISO8859P1",)])
 
     def columns(self, table: str) -> StandIn:
         return self._with([("", "", table, "v", 0, self.type_name), ("", "", table + "x", "v", 0, "other")])
+
+    def procedureColumns(self, **names: str) -> StandIn:
+        return self._with([])
 
     def getTypeInfo(self, number: int) -> StandIn:
         return self._with([("datetime2", number, 27) if self.product == SQL_SERVER else ("TIMESTAMP", number, 23)])
@@ -247,7 +252,7 @@ async def test_the_return_code_of_a_procedure_is_checked_or_ignored_by_choice(re
     options = {"procedure": "dbo.book", "arguments": ("v",), "return_code": return_code}
     async with opened(DB, **options) as target:
         await target.deliver(delivery({"v": 1}))
-    is_checked = 'EXEC @code = "dbo"."book" ?; IF @code <> 0 RAISERROR' in connection.statements[-1]
+    is_checked = "RAISERROR" in connection.statements[-1]
     assert is_checked == (return_code == "check")
     warnings = [item.problems[0].code for item in warnings_of(SqlTarget(sql="odbc:DSN=erp", **options))]
     assert warnings == ([] if return_code else ["W841"])
