@@ -301,7 +301,7 @@ TARGET: Final = Component(
     overwrites=overwrites,
     traits=lambda options: [*_traits(options), *_zone_traits(options)],
     responds=responds,
-    response_hint="give it a statement with SELECT or RETURNING, rows or outputs. With id_table, also set response_column",
+    response_hint="give it a statement with SELECT or RETURNING, or rows. With id_table, also set response_column",
     sample=Sample(body=SAMPLE_ROW, other=OTHER_ROW, options=NO_TABLE, target_peer=target_peer, moves=TARGET_MOVES),
     example="""
 [target.out]

@@ -48,8 +48,8 @@ PARAMETERS: Final = _PARTS.format(f"""
   SELECT ARRAY[n::int], ''::name, id, -1, 0, 0
   FROM unnest((SELECT {PARAMETER}::oid[])) WITH ORDINALITY AS given (id, n)""")
 """Takes a list of the ids of types. The inner SELECT hides their number from the planner."""
-PROCEDURES: Final = f"""SELECT oid::bigint, coalesce(array_to_string(proargmodes, ''), ''), (prokind = 'p')::int FROM pg_proc
-WHERE oid = to_regproc({PARAMETER}::text)"""
+PROCEDURES: Final = f"""SELECT oid::bigint, coalesce(array_to_string(proargmodes, ''), ''), (prokind = 'p')::int
+FROM pg_proc WHERE oid = to_regproc({PARAMETER}::text)"""
 """Takes the quoted name of a procedure or a function, and gives a letter for the mode of each parameter, or none if all
 are inputs. An overloaded name has no row."""
 ARGUMENTS: Final = _PARTS.format(f"""

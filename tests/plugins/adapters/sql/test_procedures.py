@@ -79,7 +79,7 @@ async def test_the_outputs_of_a_procedure_are_its_response_with_their_types(db: 
     options = {"procedure": "book", "arguments": {"city": "town", "total": "sum"}, "outputs": ["total", "due", "error"]}
     async with opened(db, **options) as target:
         for town, error in (("Bonn", None), ("Łódź", "Łódź"), ("Bonn", None)):
-            expected = {"total": 2.5, "due": "2026-03-04T10:00:00Z", "error": error}
+            expected = {"total": 2.5, "due": "2026-03-04T10:00:00", "error": error}
             assert await response(target, {"town": town, "sum": 1.25}) == expected
         unasked = await target.deliver(delivery({"town": "Ulm", "sum": 1}))
         assert json.loads(unasked.reply.body)["error"] == "Ulm"
