@@ -9,8 +9,10 @@ from esb_plugins.adapters.sql.address import parse_address
 from esb_plugins.adapters.sql.calls import with_checked_codes
 from esb_plugins.adapters.sql.columns import Column
 from esb_plugins.adapters.sql.database import Database, MultiResultDatabase, NoResult, Rows, Values
+from esb_plugins.adapters.sql.dialects import POSTGRESQL
 from esb_plugins.adapters.sql.options import SqlTarget, plain_name
 from esb_plugins.adapters.sql.statements import PARAMETER, Dialect, bind_names, parameters
+from esb_plugins.adapters.sql.table_changes import ask_about
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -50,6 +52,8 @@ async def _build_call(options: SqlTarget, database: Database) -> Statement:
     """Builds the call for this database. Raises Unavailable if the options do not fit the procedure."""
     dialect = database.dialect
     path = dialect.path(str(options.procedure))
+    if await ask_about(database, dialect.is_procedure, str(options.procedure)):
+        dialect = replace(dialect, call=POSTGRESQL.call)
     if isinstance(options.arguments, tuple) and not options.outputs:
         sql = dialect.call.format(path, parameters(len(options.arguments)))
         return Statement(sql, options.arguments, sql)
@@ -64,7 +68,7 @@ async def _build_call(options: SqlTarget, database: Database) -> Statement:
         case "row":
             given = dict.fromkeys(inputs, PARAMETER) | {name: "NULL" for name in outputs if name not in inputs}
             listed = ", ".join(f"{dialect.name(name)} => {value}" for name, value in given.items())
-            return _named_call(f"CALL {path}({listed})", path, inputs)
+            return _named_call(dialect.call.format(path, listed), path, inputs)
         case "session" | None:
             return _call_by_place(path, inputs, outputs, declared, dialect)
 

@@ -64,7 +64,8 @@ async def test_a_server_gets_no_rounded_argument_and_null_for_an_empty_cell(db: 
     ):
         async with opened(db, **way) as target:
             assert await outcomes(target, bodies) == ["Receipt", "Rejected", "Receipt"]
-        assert db.run("SELECT n, note FROM t ORDER BY note; DELETE FROM t")[:2] == ["2|a", "NULL|c"]
+        assert db.run("SELECT n, note FROM t ORDER BY note") == ["2|a", "NULL|c"]
+        db.run("DELETE FROM t")
 
 
 @on_servers
