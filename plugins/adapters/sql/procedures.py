@@ -100,7 +100,7 @@ def _check_outputs(outputs: Sequence[str], declared: Mapping[str, Column], path:
 
 def _named_call(sql: str, path: str, inputs: Mapping[str, str], output_query: str = "") -> Statement:
     """`inputs` has the fields by the names of their parameters, in the order in which `sql` takes them."""
-    plain = ", ".join(f"{name} => {PARAMETER}" for name in inputs)
+    plain = ", ".join(f'"{name}" => {PARAMETER}' for name in inputs)
     return Statement(sql, tuple(inputs.values()), f"CALL {path}({plain})", output_query)
 
 

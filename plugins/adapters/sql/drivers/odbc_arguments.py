@@ -8,7 +8,7 @@ from decimal import Decimal
 from itertools import repeat
 from typing import Any, Final
 
-from esb_plugins.adapters.sql.columns import Column
+from esb_plugins.adapters.sql.columns import Column, encoding_of
 from esb_plugins.adapters.sql.dialects import MARIADB_ARGUMENTS
 from esb_plugins.adapters.sql.drivers import postgresql_types
 from esb_plugins.adapters.sql.statements import PARAMETER, Dialect
@@ -50,7 +50,6 @@ _NARROW: Final = ("char", "varchar")
 _WIDE: Final = ("nchar", "nvarchar")
 _BYTES: Final = ("binary", "varbinary")
 _UNLIMITED: Final = -1
-_UTF_8: Final = 65001
 
 
 class Argument(Struct, frozen=True, kw_only=True):
@@ -100,8 +99,8 @@ def _of_sql_server(
     encoding = None
     if type_name in _WIDE:
         encoding = "utf-16-le"
-    elif type_name in (*_NARROW, "text") and code_page not in (None, 0, _UTF_8):
-        encoding = f"cp{code_page}"
+    elif type_name in (*_NARROW, "text"):
+        encoding = encoding_of(code_page)
     declared = type_name
     if type_name in (*_NARROW, *_WIDE, *_BYTES):
         declared += f"({length if is_limited else 'max'})"

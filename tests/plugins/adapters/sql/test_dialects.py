@@ -88,7 +88,7 @@ def test_each_part_of_a_dialect_has_its_page(name):
     parts, plain = asdict(dialect), asdict(Dialect('"', limits=False, fold=dialect.fold))
     assert {part for part in parts if parts[part] != plain[part]} == {part for part, _, _ in PAGES[name]}
     for part, words, page in PAGES[name]:
-        assert words in parts[part] if words else parts[part] == words, page
+        assert words in parts[part] if words and isinstance(words, str) else parts[part] == words, page
     assert [parts[part].count(PARAMETER) for part in ("obstacle", "cascades", "primary_key", "referenced")] == [
         2,
         2,

@@ -39,7 +39,7 @@ def mariadb() -> Iterator[Server]:
 @pytest.fixture
 def db(request: pytest.FixtureRequest, tmp_path: Path) -> Server:
     server = chosen_database(request, tmp_path)
-    server.run("DROP TABLE IF EXISTS t; DROP TABLE IF EXISTS head")
+    server.run("DROP TABLE IF EXISTS t")
     return server
 
 
@@ -88,6 +88,12 @@ async def test_the_outputs_of_a_procedure_are_its_response_with_their_types(db: 
     async with opened(db, **options, rows=5) as target:
         (row,) = await response(target, {"town": "Ulm", "sum": 1})
     assert list(row) == ["noise"] * (db.kind == "mariadb") + options["outputs"]
+    db.run("CREATE TABLE t (id varchar(200) PRIMARY KEY, saved text)")
+    for saving in ({}, {"response_column": "saved"}):
+        async with opened(db, **options, **saving, id_table="t", id_column="id") as target:
+            once = delivery({"town": "Ulm", "sum": 1})
+            first = await target.deliver(once)
+            assert (await target.deliver(once)).reply == (first.reply if saving else None)
 
 
 class Catalogue:
@@ -190,6 +196,15 @@ async def test_sql_server_gets_no_argument_that_it_would_change(
         async with opened(ERP, **way) as target:
             assert await outcomes(target, [{"v": is_changed}, {"v": fits}]) == ["Rejected", "Receipt"], way
         assert connection.requests[-1][1] == [bound]
+
+
+@pytest.mark.odbc
+async def test_a_parameter_with_the_name_of_a_keyword_is_checked_too(monkeypatch):
+    names = ["from", "order", "case", "exec"]
+    connect_to(monkeypatch, [(f"@{name}", "int", 4, 10, 0, False, 1252) for name in names])
+    good = dict.fromkeys(names, 1)
+    async with opened(ERP, procedure="book", arguments={name: name for name in names}) as target:
+        assert await outcomes(target, [good, *(good | {name: 2.7} for name in names)]) == ["Receipt"] + ["Rejected"] * 4
 
 
 @pytest.mark.odbc
