@@ -13,6 +13,7 @@ from datetime import UTC, datetime, timedelta, tzinfo
 from typing import Any, Final, Literal
 
 from esb_plugins.adapters.sql.database import ConnectionLost, Database, Rows, Trait, Values
+from esb_plugins.adapters.sql.moments import ClockText
 from esb_plugins.adapters.sql.statements import PARAMETER
 from msgspec import Struct
 
@@ -56,6 +57,8 @@ class OrderColumn(Struct, frozen=True):
         if self.trait == "milliseconds" and isinstance(value, datetime) and datetime.min < value < datetime.max:
             # SQL Server gives .007 for .0066667. A cast to datetime would be wrong for datetime2(3), which looks alike.
             value += _HALF_MILLISECOND if comparison in (">", "<=") else -_HALF_MILLISECOND
+        if self.trait == "seven digits" and isinstance(value, str):
+            value = ClockText(value.replace("T", " "))
         return f"{self.name} {comparison} {PARAMETER}", [value]
 
 

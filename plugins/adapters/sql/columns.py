@@ -22,7 +22,7 @@ Kind = Literal[
     "any", "text", "enum", "set", "binary", "raw", "json", "bits", "flags", "boolean",
     "exact", "double", "float32", "float64", "finite", "money", "year",
     "loose", "loose json", "loose date", "loose time",
-    "date", "time", "zoned time", "local", "instant", "zoned", "interval",
+    "date", "compared date", "time", "zoned time", "local", "instant", "zoned", "interval",
     "range", "multirange", "record",
 ]  # fmt: skip
 """`any` is a type that refuses a value rather than changes it. `bits` takes a text of 0 and 1, `flags` a whole number.
@@ -31,8 +31,10 @@ Kind = Literal[
 `finite` is a float without NaN and infinity.
 `loose` is a column of SQLite that is not declared for numbers, but makes one of each text that looks like one.
 `loose json`, `loose date` and `loose time` are such columns that are declared as JSON, as a date or as a time of day.
+`compared date` is a parameter that is compared with a date, and so stands for the day of a time.
 `local` is a date with a time and without an offset, `instant` one with an offset, `zoned` one that keeps its offset."""
 
+TIME_KINDS: Final = frozenset(("date", "compared date", "time", "zoned time", "local", "instant", "zoned"))
 _BEYOND_16_BITS: Final = re.compile("[\U00010000-\U0010ffff]")
 _ORACLE_CHARSET: Final = re.compile(r"MSWIN(\d+)|ISO8859P(\d+)|US7ASCII")
 _INFINITE: Final = ("infinity", "-infinity")
@@ -85,6 +87,10 @@ class Column(Struct, frozen=True):
     """The column takes strings, but has no empty one, as a UUID or a text of Oracle."""
     output_type: str | None = None
     """For an OUTPUT parameter of a procedure, the type with which a variable for its value is declared."""
+    is_compared_in_steps: bool = False
+    """The parameter is compared with a `datetime` of SQL Server, which shows .003 for .00333."""
+    is_padded: bool = False
+    """The column fills a text with spaces, and ignores them in a comparison."""
 
     def in_zones(self, zones: DatabaseZones) -> Column:
         """Returns a copy of the column, and of its parts, that uses these time zones."""
@@ -359,6 +365,7 @@ _CONVERTERS: Final[dict[Kind, Callable[[Any, Column], Any]]] = {
     "money": lambda value, column: numbers.money(value, column.members[0]),
     "year": _year,
     "date": lambda value, column: moments.day(value),
+    "compared date": lambda value, column: moments.day_of(value, column.zones),
     "time": lambda value, column: moments.time_of_day(value, column.scale, column.zones, has_offset=False),
     "zoned time": lambda value, column: moments.time_of_day(value, column.scale, column.zones, has_offset=True),
     "local": lambda value, column: moments.instant(value, column.scale, column.step_s, column.zones, is_local=True),

@@ -22,11 +22,24 @@ _YEARS_FRACTION: Final = re.compile(r"(\.\d+)\s*y", re.IGNORECASE)
 _SORTABLE_DAY: Final = re.compile(r"\d{4}-\d\d-\d\d")
 _SORTABLE_TIME: Final = re.compile(r"\d\d:\d\d")
 _DAY_WITHOUT_HYPHENS: Final = re.compile(r"\d{8}")
+_READ_BY_LANGUAGE: Final = re.compile(r"\d{4}-\d\d-\d\d(?: \d\d:\d\d(?::\d\d(?:\.\d{1,6})?)?)?")
 _SHORT_YEAR: Final = re.compile(r"\s*\d\d?\D\d\d?\D\d\d?(?!\d)")
 
 
 class UnknownForm(ValueError):
     """A value is not written by ISO 8601."""
+
+
+class ClockText(str):
+    """A date and a time with more digits than `datetime` keeps. Its class tells a driver to send it as a time."""
+
+
+class OffsetText(str):
+    """Like `ClockText`, with a UTC offset."""
+
+
+class TimeOfDayText(str):
+    """Like `ClockText`, without a date."""
 
 
 def day(value: Any) -> date:
@@ -35,6 +48,11 @@ def day(value: Any) -> date:
     if moment.time() != time():
         raise ValueError("the column keeps no time of day")
     return moment.date()
+
+
+def day_of(value: Any, zones: DatabaseZones) -> date:
+    """Returns the day that the clock of the database shows at a time."""
+    return date.fromisoformat(str(instant(value, None, None, zones, is_local=True))[:_DAY_CHARS])
 
 
 def instant(
@@ -59,7 +77,7 @@ def instant(
         if round(round(seconds / step_s) * step_s, 3) != seconds:
             raise ValueError(f"the column keeps times in steps of {step_s:.3g} seconds, and would round it")
     if scale and len(digits) > MICROSECOND_DIGITS:
-        return f"{moment.isoformat(' ', 'seconds')}.{digits}"
+        return (ClockText if is_local else OffsetText)(f"{moment.isoformat(' ', 'seconds')}.{digits}")
     return moment
 
 
@@ -68,7 +86,7 @@ def with_offset(value: Any, scale: int | None, zones: DatabaseZones) -> str:
     moment = _parse(value, "2026-03-01T19:30:00+01:00")
     digits = _check_fraction(_FRACTION.search(value), scale)
     text = zones.moment(moment).isoformat(" ", "seconds")
-    return f"{text[:19]}{digits and '.'}{digits}{text[19:]}"
+    return OffsetText(f"{text[:19]}{digits and '.'}{digits}{text[19:]}")
 
 
 def time_of_day(value: Any, scale: int | None, zones: DatabaseZones, *, has_offset: bool) -> time:
@@ -86,6 +104,27 @@ def time_of_day(value: Any, scale: int | None, zones: DatabaseZones, *, has_offs
             f"the column keeps an offset, and in {zones.bus} that depends on the day. Write the offset in the value"
         )
     return moment
+
+
+def typed_if_misread(value: Any) -> Any:
+    """Parses a text that SQL Server would read as year, day and month in some languages. Other values stay.
+
+    A text with `T` or an offset is read in the same way in each language, or refused.
+    """
+    if isinstance(value, str) and _READ_BY_LANGUAGE.fullmatch(value):
+        with suppress(ValueError):
+            return datetime.fromisoformat(value) if len(value) > _DAY_CHARS else date.fromisoformat(value)
+    return value
+
+
+def in_steps(value: Any) -> Any:
+    """Returns the parameter for a comparison with a `datetime` of SQL Server.
+
+    A typed .003 does not equal the stored .00333 that was read as .003. A text with `T` takes the type of the column,
+    in each language.
+    """
+    is_rounded = isinstance(value, datetime) and value.microsecond % 10_000 in (3000, 7000)
+    return value.isoformat("T", "milliseconds") if is_rounded else value
 
 
 def has_short_year(value: Any) -> bool:

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Mapping, Sequence
 from typing import Final
 
 from esb_plugins.adapters.sql.address import Kind, parse_address
-from esb_plugins.adapters.sql.columns import Column, encoding_of
+from esb_plugins.adapters.sql.columns import TIME_KINDS, Column, encoding_of
 from esb_plugins.adapters.sql.database import ConnectionLost, Database
 from esb_plugins.adapters.sql.declared_types import DeclaredType, column_of_type
 from esb_plugins.adapters.sql.list_parameters import find_comparisons
@@ -55,7 +55,7 @@ async def read_parameter_columns(
             first[use.number] = column
         elif not _is_checked_elsewhere(use.place, kind):
             unchecked.add(use.number)
-    if database.dialect.converts_loosely:
+    if kind in ("mariadb", "odbc"):  # PostgreSQL names the type of each parameter, and SQLite has none for times
         first = await _compared_columns(database, sql, kind, zones) | first
     return ParameterColumns(first, further, unchecked)
 
@@ -94,22 +94,29 @@ async def _if_visible[T](columns: Awaitable[Sequence[T]]) -> Sequence[T]:
 
 
 async def _compared_columns(database: Database, sql: str, kind: Kind, zones: DatabaseZones) -> dict[int, Column]:
-    """Finds the parameters that a statement of MariaDB compares with a column of numbers or with a TIMESTAMP.
+    """Finds the parameters that a statement compares with a column of times or of text, and in MariaDB of numbers.
 
-    With OR a search may compare one value with a number and with a name, so it need not be a number. MariaDB reads a
-    time with the offset that the session has today, so the clock of a day in the other half of the year would be an
-    hour off.
+    A time must not go out as text, which the database reads by the language or the present offset of the session. A
+    text must not be taken for a time. With OR a search may compare one value with a number and with a name, so it need
+    not be a number.
     """
-    tables, compared = comparisons_of(sql)
+    tables, compared = comparisons_of(sql, database.dialect.fold)
     if not compared:
         return {}
     columns = [column for table in tables for column in await _if_visible(database.columns(table))]
+    typed_times = TIME_KINDS
+    if database.dialect.converts_loosely:  # MariaDB reads ISO 8601, and needs only the offset for a TIMESTAMP
+        typed_times = frozenset(["instant"] if zones.is_named else [])
     found = {}
     for number, name in compared.items():
-        kinds = {column.kind for column in columns if column.name.lower() == name}
-        if kinds == {"instant"} and zones.is_named:
-            found[number] = Column(name, "instant")
-        elif kinds and kinds <= _NUMBERS and not _has_alternatives(sql, kind):
+        named = [column for column in columns if column.name.lower() == name]
+        kinds = {column.kind for column in named}
+        if len(kinds) == 1 and kinds <= typed_times:
+            time_kind = "compared date" if kinds == {"date"} else named[0].kind
+            found[number] = Column(name, time_kind, is_compared_in_steps=named[0].has_narrow_cast)
+        elif kinds == {"text"}:
+            found[number] = Column(name)
+        elif kinds and kinds <= _NUMBERS and database.dialect.converts_loosely and not _has_alternatives(sql, kind):
             found[number] = Column(name, "exact")
     return found
 

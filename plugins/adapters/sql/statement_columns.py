@@ -12,7 +12,7 @@ from typing import Final
 
 from esb_plugins.adapters.sql.address import Kind, kind_of
 from esb_plugins.adapters.sql.batches import split_statements, written_tables
-from esb_plugins.adapters.sql.names import join_name, plain_path
+from esb_plugins.adapters.sql.names import join_name, plain_column, plain_path
 from esb_plugins.adapters.sql.options import SqlSource, SqlTarget
 from esb_plugins.adapters.sql.parameter_places import ColumnPlace, find_uses
 from esb_plugins.adapters.sql.statement_nodes import Node, items_of, name_of, nodes_of, path_of
@@ -22,10 +22,11 @@ from msgspec import Struct
 _VERBS: Final = ("INSERT", "REPLACE", "UPDATE", "MERGE", "DELETE", "CALL")
 _BEFORE_NAME: Final = ("INTO", "FROM", "ONLY", "OR", "IGNORE", "REPLACE", "ABORT", "FAIL", "ROLLBACK", "LOW_PRIORITY")
 _OR_REPLACE: Final = ["OR", "REPLACE"]
-_TABLE: Final = re.compile(r"\b(?:FROM|JOIN|UPDATE)\s+((?:[\w$.]|`[^`]*`)+)", re.IGNORECASE)
+_PART: Final = r'(?:[\w$]+|`[^`]*`|"[^"]*"|\[[^]]*])'
+_TABLE: Final = re.compile(rf"\b(?:FROM|JOIN|UPDATE)\s+({_PART}(?:\.+{_PART})*)", re.IGNORECASE)
 _COMPARED: Final = re.compile(
-    r"(\w+)`?\s*(?:[<>=!]+\s*\0|(?:NOT\s+)?(?:BETWEEN\s*\0(?:\s*AND\s*\0)?|IN\s*\([\0\s,]+))"
-    r"|\0\s*[<>=!]+\s*(?:[\w`]+\.)*`?(\w+)",
+    rf"({_PART})\s*(?:[<>=!]+\s*\0|(?:NOT\s+)?(?:BETWEEN\s*\0(?:\s*AND\s*\0)?|IN\s*\([\0\s,]+))"
+    rf"|\0\s*[<>=!]+\s*(?:{_PART}\.)*({_PART})",
     re.IGNORECASE,
 )
 
@@ -57,10 +58,11 @@ def change_of(sql: str, kind: Kind, fold: Callable[[str], str] = str) -> Stateme
     return None
 
 
-def comparisons_of(sql: str) -> tuple[set[str], dict[int, str]]:
+def comparisons_of(sql: str, fold: Callable[[str], str]) -> tuple[set[str], dict[int, str]]:
     """The tables of a statement, and by the number of a parameter the name of the column that it is compared with."""
-    return set(map(plain_path, _TABLE.findall(sql))), {
-        number: (found[1] or found[2]).lower()
+    tables = {fold(name) if plain_path(name) == name else plain_path(name) for name in _TABLE.findall(sql)}
+    return tables, {
+        number: plain_column(found[1] or found[2]).lower()
         for found in _COMPARED.finditer(sql)
         for number in range(sql.count(PARAMETER, 0, found.start()), sql.count(PARAMETER, 0, found.end()))
     }

@@ -36,6 +36,7 @@ class Upsert:
         self._database = database
         self._searched = dialect.path(table) + dialect.table_lock
         self._key = dialect.names(key_names)
+        self._key_columns = key
         self._has_key = equal_to_parameters(dialect, key)
         self._key_places = list(map(names.index, key_names))
         self._update_places = list(map(names.index, changed + key_names))
@@ -70,10 +71,10 @@ class Upsert:
         count at the end finds a row that was deleted meanwhile, and two spellings of one key.
         """
         keys = _chosen(rows, self._key_places)
-        spellings = _spellings(keys)
+        spellings = self._spellings(keys)
         values = list(chain.from_iterable(keys))
         search = f"SELECT DISTINCT {self._key} FROM {self._searched} WHERE {self._has_any_key(len(rows))}"
-        known = set(_spellings((await self._database.fetch(search, values, len(rows))).values))
+        known = set(self._spellings((await self._database.fetch(search, values, len(rows))).values))
         if not known.issubset(spellings):  # only the database knows which row has the key that it spells otherwise
             await self.write_singly(rows)
             return
@@ -90,6 +91,10 @@ class Upsert:
         if await count_rows(self._database, f"({search}) written", values) != len(known):
             raise Rejected("the table has not one row for each key")
 
+    def _spellings(self, keys: Sequence[Values]) -> list[tuple[str, ...]]:
+        """Returns each key as texts, so that keys of the message and of the database can be compared."""
+        return [tuple(map(_spelling, key, self._key_columns)) for key in keys]
+
     def _has_any_key(self, count: int) -> str:
         if self._has_key == f"{self._key} = {PARAMETER}":
             return f"{self._key} IN ({parameters(count)})"
@@ -101,6 +106,5 @@ def _chosen(rows: Sequence[Values], places: Sequence[int]) -> list[Values]:
     return list(zip(*(map(itemgetter(at), rows) for at in places), strict=True))
 
 
-def _spellings(keys: Sequence[Values]) -> list[tuple[str, ...]]:
-    """Returns each key with its values as texts, so that keys of the message and of the database can be compared."""
-    return list(zip(*(map(str, column) for column in zip(*keys, strict=True)), strict=True))
+def _spelling(value: object, column: Column) -> str:
+    return str(value).rstrip(" ") if column.is_padded else str(value)

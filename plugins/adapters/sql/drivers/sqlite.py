@@ -132,6 +132,9 @@ class SqliteDriver:
     def bind(self, values: Values) -> Values:
         return sqlite_values(values)
 
+    def execute(self, cursor: Any, sql: str, bound: Values) -> None:
+        cursor.execute(sql, bound)
+
     def error_of(self, error: Exception) -> DeliveryError:
         code = sqlite3.SQLITE_TOOBIG if isinstance(error, sqlite3.DataError) else getattr(error, "sqlite_errorcode", 0)
         return sqlite_error(code, str(error))

@@ -10,13 +10,15 @@ from uuid import uuid4
 import msgspec
 from esb_plugins.adapters.sql.database import Database
 from esb_plugins.adapters.sql.options import SqlSource
+from esb_plugins.adapters.sql.reading.first_value import first_value
 from esb_plugins.adapters.sql.reading.known_rows import KnownRows, NewRow, short
 from esb_plugins.adapters.sql.reading.late_rows import LateRows, Pace
 from esb_plugins.adapters.sql.reading.pages import Page, Pages, Row, in_time
 from esb_plugins.adapters.sql.reading.position import Edge, Ends, GrowingPosition, Ledger, is_in_the_future, mark_of
+from esb_plugins.adapters.sql.zones import zones_of
 from msgspec.structs import replace
 
-from esb import Accept, Context
+from esb import Accept, Context, Unavailable
 
 END_ROWS: Final = 16
 MANY_CHANGES: Final = 8
@@ -169,7 +171,11 @@ class GrowingColumn:
         if self._pages is None or self._pages[0].database is not database:
             self._pages = Pages(self._options, database), Pages(self._options, database, only_keys=True)
         pages, keys = self._pages
-        if is_poll:
+        if self._position.given_by:
+            await self._convert_floor(keys)
+        if self._position.given_by:  # no row can be read yet
+            self._problem = await pages.unordered()
+        elif is_poll:
             await self._poll(pages, keys, accept)
         else:
             await self._read_from(self._position.latest_edge, pages, accept)
@@ -181,6 +187,27 @@ class GrowingColumn:
         self._position = position
         self._known = KnownRows(self._options, position.versions, is_restart=position.latest is not None)
         self._late = LateRows(self._context, self._known)
+
+    async def _convert_floor(self, keys: Pages) -> None:
+        """Converts the time of `start` or of a reset for the growing column, as soon as a row shows its type.
+
+        A reset names a time as `esb sources` shows it, so by the clock of the database. Raises Unavailable for a time
+        that occurs twice or never.
+        """
+        position = self._position
+        samples = [row.place[0] for row in await keys.last(END_ROWS)]
+        if not samples or position.floor is None:
+            return
+        zones = zones_of(self._options, self._context.time_zone)
+        if position.given_by == "reset":
+            zones = replace(zones, bus=zones.database)
+        is_clock_column = keys.columns[0].trait == "seven digits"
+        try:
+            value = first_value(position.floor.text, samples, zones, is_clock_column=is_clock_column)
+        except (ValueError, OverflowError) as error:
+            raise Unavailable(f"the {position.given_by} at {position.floor.text} does not fit: {error}") from None
+        is_text = keys.database.dialect.compares_times_as_text
+        self._position = position.beginning_at(str(value) if is_text else value)
 
     async def _poll(self, pages: Pages, keys: Pages, accept: Accept) -> None:
         begun = self._context.clock.now()

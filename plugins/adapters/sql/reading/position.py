@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from datetime import UTC, date, datetime
 from decimal import Decimal, InvalidOperation
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 import msgspec
 from esb_plugins.adapters.sql.options import SqlSource, names_of
@@ -21,6 +21,7 @@ from msgspec.structs import replace
 
 from esb import read_moment
 
+GivenBy = Literal["", "start", "reset"]
 Tally = tuple[tuple[int, int], ...]
 """The count and the checksum of each group."""
 EMPTY: Final[Tally] = ((0, 0),) * 128
@@ -143,7 +144,8 @@ class GrowingPosition(Struct, frozen=True, kw_only=True):
     are complete. `column` names the table and column of the values. `reset` is the id and time of the last reset.
 
     `fillings` counts how often the keys of the table have begun again; `is_doubtful`: they may have done so once more.
-    `versions` are those of KnownRows. `names` are the columns of the last read.
+    `versions` are those of KnownRows. `names` are the columns of the last read. With `given_by` the floor is a time
+    that a person has written, and that has not yet been converted for the column.
     """
 
     column: str = ""
@@ -159,6 +161,7 @@ class GrowingPosition(Struct, frozen=True, kw_only=True):
     versions: dict[str, str] = {}
     names: Sequence[str] = ()
     former: Sequence[FormerColumns] = ()
+    given_by: GivenBy = ""
 
     @property
     def floor_edge(self) -> Edge | None:
@@ -199,6 +202,10 @@ class GrowingPosition(Struct, frozen=True, kw_only=True):
             fillings=self.fillings + 1,
             is_doubtful=self.is_doubtful,
         )
+
+    def beginning_at(self, value: Any) -> GrowingPosition:
+        """Returns this first position with the converted value in the place of the time that a person has written."""
+        return _first_position(self.column, mark_of(value), self.reset, "")
 
     def with_names(self, names: Sequence[str]) -> GrowingPosition:
         """The position after a read with these columns. It keeps the earlier ones while their rows are read again."""
@@ -270,11 +277,11 @@ def read_position(options: SqlSource, checkpoint: bytes | None, reset: bytes | N
     if wanted is not None and wanted.id != saved.reset[0] and wanted.at >= saved.reset[1]:
         like = (saved.latest or saved.floor if saved.column == column else None) or start
         floor = _parse_mark(str(options.growing), wanted.values, like) if wanted.values else start
-        return _first_position(column, floor, (wanted.id, wanted.at))
+        return _first_position(column, floor, (wanted.id, wanted.at), "reset" if wanted.values else "start")
     if saved.column not in ("", column):
         raise ValueError(f"the saved position belongs to {saved.column}. Set a new one with `esb sources reset`")
     if not saved.column:
-        return _first_position(column, start, saved.reset)
+        return _first_position(column, start, saved.reset, "start")
     # Without a ledger it is unknown when the rows below the floor were read, so they are only counted.
     ledger = Ledger(first=_edge(start), base=saved.floor_edge, older=0 if saved.floor is None else None)
     return replace(saved, ledger=saved.ledger or ledger)
@@ -309,10 +316,10 @@ def _edge(mark: Watermark | None, is_closed: bool = False) -> Edge | None:
     return None if mark is None else Edge(mark, is_closed)
 
 
-def _first_position(column: str, floor: Watermark | None, reset: tuple[str, int]) -> GrowingPosition:
-    return GrowingPosition(
-        column=column, floor=floor, reset=reset, ledger=Ledger(first=_edge(floor), base=_edge(floor))
-    )
+def _first_position(column: str, floor: Watermark | None, reset: tuple[str, int], given_by: GivenBy) -> GrowingPosition:
+    ledger = Ledger(first=_edge(floor), base=_edge(floor))
+    is_time = floor is not None and _DATE.match(floor.text) is not None
+    return GrowingPosition(column=column, floor=floor, reset=reset, ledger=ledger, given_by=given_by if is_time else "")
 
 
 def _parse_mark(column: str, values: dict[str, str], like: Watermark | None) -> Watermark:

@@ -24,6 +24,7 @@ PAGES = {
         ("nests_queries", False, QUERIES("select-order-by-clause")),
         ("nests_queries", False, QUERIES("with-common-table-expression")),
         ("compares_rows", False, QUERIES("from")),
+        ("reads_dates_by_language", True, STATEMENTS("set-dateformat")),
         ("counts_changes", False, STATEMENTS("set-nocount")),
         ("language", "T-SQL", ELEMENTS("declare-local-variable")),
         (

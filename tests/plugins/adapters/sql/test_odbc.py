@@ -37,6 +37,8 @@ class StandIn:
         self.statements: list[str] = []
         self.written: list[Any] = []
         self.converters: dict[int, Any] = {}
+        self.sizes: list[Any] = []
+        self.setinputsizes = self.sizes.append
         self.add_output_converter = self.converters.__setitem__
         self.close = self.commit = self.rollback = lambda: None
 

@@ -8,7 +8,7 @@ import shutil
 import sqlite3
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, closing
-from datetime import datetime, timedelta
+from datetime import UTC, date, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +19,7 @@ from esb_plugins.adapters.sql.database import Rows
 from esb_plugins.adapters.sql.drivers.connecting import connected
 from esb_plugins.adapters.sql.options import SqlTarget
 from esb_plugins.adapters.sql.reading import known_rows, late_rows, pages
+from esb_plugins.adapters.sql.reading.first_value import first_value
 from esb_plugins.adapters.sql.reading.late_rows import Pace
 from esb_plugins.adapters.sql.source import RowSource
 from esb_plugins.adapters.sql.statements import PARAMETER, Dialect
@@ -75,6 +76,7 @@ class Reading:
         self.bodies: list[Any] = []
         self.about: Any = None
         self.offered = 0
+        self.bus_zone = "UTC"
         self.busy_at = 0
         self.problem = ""
         self._reader: Any = None
@@ -99,7 +101,7 @@ class Reading:
         """Each poll comes later than the overlap of the one before."""
         for _ in range(times):
             if restart or self._reader is None:
-                context = make_context(self.services, clock=self.clock)
+                context = make_context(self.services, clock=self.clock, time_zone=self.bus_zone)
                 self._reader = await RowSource(self.options, context)._open_reader()
             self.clock.advance(after_s)
             self.problem = await self._reader.read(self.database, self, is_poll=True)
@@ -363,6 +365,38 @@ async def test_a_row_that_meets_where_late_is_read_once(db: Server) -> None:
             db.run(f"UPDATE t SET note = '{note}' WHERE id = 1")
             await source.poll(2)
     assert (source.taken(), source.problem) == ([2, 1], "")
+
+
+@on_all
+@pytest.mark.parametrize("start", ["2020-07-02", "2020-07-02T00:00:00", "2020-07-01T23:00:00+01:00"])
+@pytest.mark.soak(ci_step=4)
+async def test_a_start_is_converted_to_the_zone_of_the_database(db: Server, start: str) -> None:
+    table = f"CREATE TABLE t (id int, at {'datetime' if db.kind == 'mariadb' else 'timestamp'});"
+    async with reading(db, table, polls=0, growing="at", start=start, time_zone="Etc/UTC") as source:
+        source.bus_zone = "Europe/Berlin"
+        await source.poll()
+        db.run("INSERT INTO t VALUES (1, '2020-07-01 21:59:59'), (2, '2020-07-01 22:00:00');")
+        await source.poll(2, restart=True)
+        assert (source.taken(), source.problem) == ([2], "")
+        source.reset(at="2020-07-01 22:00:00")
+        await source.poll(restart=True)
+    assert source.taken() == [2, 2]
+
+
+@pytest.mark.parametrize(
+    ("start", "sample", "compared"),
+    [
+        ("2026-01-08", datetime(2026, 9, 15), datetime(2026, 1, 7, 23)),
+        ("2026-01-08T00:30", datetime(2026, 9, 15, tzinfo=UTC), datetime(2026, 1, 7, 23, 30, tzinfo=UTC)),
+        ("2026-01-08", date(2026, 9, 15), date(2026, 1, 8)),
+        ("2026-01-08", "2026-09-15T10:00:00.1234567Z", "2026-01-07T23:00:00"),
+        ("2026-01-08", "2026-09-15 10:00:00", "2026-01-08"),
+        ("2026-01-08-A", "2026-09-15-B", "2026-01-08-A"),
+    ],
+)
+def test_a_start_gets_the_type_of_its_column(start: str, sample: Any, compared: Any) -> None:
+    zones = DatabaseZones.of("Europe/Berlin", "UTC", has_time_texts=False)
+    assert first_value(start, [sample], zones, is_clock_column=False) == compared
 
 
 async def test_rows_below_start_stay_unread(db: Server) -> None:

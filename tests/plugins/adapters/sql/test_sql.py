@@ -931,5 +931,5 @@ async def test_a_start_has_the_offset_of_its_own_day(db: Server, month: str, kin
     offset, day = {"01": "+01:00", "07": "+02:00"}[month], f"2020-{month}-15"
     rows = f"(1, '{day} 09:30:00'), (2, '{day} 10:30:00')"
     db.run(f"SET time_zone = '{offset}'; CREATE TABLE t (id int, at {kind} NULL); INSERT INTO t VALUES {rows}")
-    async with reading(db, growing="at", start=f"{day} 10:00:00", time_zone="Europe/Berlin") as bus:
+    async with reading(db, growing="at", start=f"{day} 10:00:00{offset}", time_zone="Europe/Berlin") as bus:
         assert taken(bus) == [2]

@@ -19,13 +19,13 @@ async def test_a_cursor_is_not_closed_while_its_driver_interrupts_it():
         closed_too_early.append(closed.wait(0.2))
 
     cursor = Mock(close=closed.set, nextset=lambda: False, description=None, rowcount=1)
-    cursor.execute.side_effect = lambda *_: interrupted.wait(TIMEOUT_S)
     connection = Mock(cursor=lambda: cursor)
     driver = Mock(connect=lambda: (connection, None), interrupt=interrupt, error=OSError)
+    driver.execute.side_effect = lambda *_: interrupted.wait(TIMEOUT_S)
     database = await ThreadedDatabase(driver).open()
 
     running = asyncio.create_task(database.execute("CALL work()", ()))
-    await until(lambda: cursor.execute.called)
+    await until(lambda: driver.execute.called)
     await database.close()
     await running
     await until(lambda: connection.close.called)
