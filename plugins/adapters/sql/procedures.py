@@ -54,12 +54,13 @@ async def _build_call(options: SqlTarget, database: Database) -> Statement:
     path = dialect.path(str(options.procedure))
     if await ask_about(database, dialect.is_procedure, str(options.procedure)):
         dialect = replace(dialect, call=POSTGRESQL.call)
-    if isinstance(options.arguments, tuple) and not options.outputs:
+    named = options.arguments if isinstance(options.arguments, dict) else {}
+    if not named and not options.outputs:
         sql = dialect.call.format(path, parameters(len(options.arguments)))
-        return Statement(sql, options.arguments, sql)
+        return Statement(sql, tuple(options.arguments), sql)
     found = await database.arguments(str(options.procedure))
     declared = {plain_name(column.name): column for column in found}
-    inputs = {_spelt(name, declared, path): field for name, field in dict(options.arguments or {}).items()}
+    inputs = {_spelt(name, declared, path): field for name, field in named.items()}
     outputs = [_spelt(name, declared, path) for name in options.outputs]
     _check_outputs(outputs, declared, path, dialect)
     match dialect.outputs:

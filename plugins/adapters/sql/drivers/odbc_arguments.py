@@ -53,14 +53,14 @@ _UNLIMITED: Final = -1
 
 
 class Argument(Struct, frozen=True, kw_only=True):
-    """A parameter of a procedure as a catalogue declares it. `type` is the class in which pyodbc gives its values.
+    """A parameter of a procedure as a catalogue declares it. pyodbc gives its values as `value_type`.
 
     `encoding`, `max_bytes` and `output_type` are those of `Column`.
     """
 
     name: str
     type_name: str
-    type: type | None
+    value_type: type | None
     length: int | None
     scale: int | None
     encoding: str | None = None
@@ -70,7 +70,7 @@ class Argument(Struct, frozen=True, kw_only=True):
     @property
     def description(self) -> Sequence[Any]:
         """The entry that `cursor.description` has for a column of this type."""
-        return self.name, self.type, None, self.length, None, self.scale
+        return self.name, self.value_type, None, self.length, None, self.scale
 
     def with_limits(self, column: Column) -> Column:
         """Adds the limits at which a parameter cuts a text, also those that a column enforces by itself."""
@@ -111,7 +111,7 @@ def _of_sql_server(
     return Argument(
         name=name,
         type_name=type_name,
-        type=bool if type_name == "bit" else _TYPES_BY_NAME.get(type_name),
+        value_type=bool if type_name == "bit" else _TYPES_BY_NAME.get(type_name),
         length=length if is_limited else None,
         scale=scale,
         encoding=encoding,
@@ -127,7 +127,7 @@ def read_of_mariadb(cursor: Any, path: Sequence[str]) -> list[Argument]:
         Argument(
             name=name,
             type_name="real" if type_name == "float" else type_name,  # it has 32 bits
-            type=_TYPES_BY_NAME.get(type_name),
+            value_type=_TYPES_BY_NAME.get(type_name),
             length=length,
             scale=scale,
             output_type=output_type,
@@ -163,7 +163,7 @@ def read_by_driver(cursor: Any, path: Sequence[str], encoding: str | None) -> li
             argument = Argument(
                 name=name,
                 type_name=type_name,
-                type=_TYPES_BY_CODE.get(code),
+                value_type=_TYPES_BY_CODE.get(code),
                 length=size or None,
                 scale=scale,
                 encoding=None if type_name.lower().startswith("n") else encoding,

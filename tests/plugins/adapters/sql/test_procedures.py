@@ -260,6 +260,8 @@ async def test_an_output_that_is_dropped_or_misspelt_is_named(monkeypatch):
     connect_to(monkeypatch, BOOK)
     async with opened(ERP, procedure="book", arguments=["no", "sum"]) as target:
         assert "the output @total is not read" in (await target.deliver(delivery({"no": "A1", "sum": 1}))).note
+    async with opened(ERP, procedure="book", arguments={}) as target:
+        assert (await target.deliver(delivery({}))).note == "1 row"
     for output, fault in (("eror", "no parameter eror. It has number, total, error"), ("number", "is no output")):
         async with opened(ERP, procedure="book", outputs=[output]) as target:
             with pytest.raises(Unavailable, match=fault):
