@@ -103,7 +103,19 @@ def with_plain_names[T: SqlOptions](options: T) -> T:
             plain[key] = (plain_column(str(value)),)  # `[all]` is a column
         elif value is not None:
             plain[key] = plain_path(value) if key in PATH_KEYS else plain_column(value)
+    if isinstance(options, SqlSource) and options.export is not None:
+        plain["export"] = _with_plain_columns(options.export)
     return replace(options, **plain)
+
+
+def _with_plain_columns(export: Mapping[str, Any]) -> dict[str, Any]:
+    """Takes the quotes from the columns that an export names. The CSV format refuses values of other types."""
+    plain = dict(export)
+    if isinstance(columns := export.get("columns"), list):
+        plain["columns"] = [plain_column(name) if isinstance(name, str) else name for name in columns]
+    if isinstance(types := export.get("types"), dict):
+        plain["types"] = {plain_column(name): kind for name, kind in types.items()}
+    return plain
 
 
 def names_of(option: str | tuple[str, ...]) -> tuple[str, ...]:

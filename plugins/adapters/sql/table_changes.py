@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
 from esb_plugins.adapters.sql.database import Database, UnclearError, Values
-from esb_plugins.adapters.sql.names import schema_and_name
+from esb_plugins.adapters.sql.names import schema_and_name, split_name
 from esb_plugins.adapters.sql.statements import PARAMETER
 
 from esb import Rejected, Unavailable
@@ -29,8 +29,18 @@ async def require_known_table(database: Database, table: str) -> None:
     """Raises Unavailable unless esb can see the foreign keys of the table, and can undo a change of it."""
     if not database.dialect.cascades:
         raise Unavailable("replace and lines are for SQL Server, Oracle, PostgreSQL, MariaDB and SQLite")
+    if not await _is_in_own_database(database, table):
+        raise Unavailable(f"replace and lines cannot see the foreign keys of {table}: connect to its own database")
     if obstacles := await ask_about(database, database.dialect.obstacle, table):
         raise Unavailable(f"the table {table} {obstacles[0][0]}")
+
+
+async def _is_in_own_database(database: Database, table: str) -> bool:
+    query = database.dialect.is_own_database
+    place = split_name(table)[:-2]
+    if not query or not place:
+        return True
+    return len(place) == 1 and bool((await database.fetch(query, place, 1)).values)
 
 
 async def lock_table(database: Database, table: str) -> None:

@@ -23,6 +23,8 @@ PAGES = {
     "SQL_SERVER": [
         ("nests_queries", False, QUERIES("select-order-by-clause")),
         ("nests_queries", False, QUERIES("with-common-table-expression")),
+        ("page", "SELECT TOP ({count}) ", QUERIES("top")),
+        ("is_own_database", "DB_NAME()", MICROSOFT + "t-sql/functions/db-name-transact-sql.md"),
         ("compares_rows", False, QUERIES("from")),
         ("reads_dates_by_language", True, STATEMENTS("set-dateformat")),
         ("counts_changes", False, STATEMENTS("set-nocount")),
@@ -56,6 +58,9 @@ PAGES = {
     ],
     "ORACLE": [
         ("ping", "FROM dual", ORACLE + "cd/B19306_01/server.102/b14200/queries009.htm"),
+        ("page", "FETCH FIRST {count} ROWS ONLY", RELEASES + "19/sqlrf/SELECT.html"),
+        ("may_refuse_page", True, RELEASES + "19/sqlrf/Data-Types.html"),
+        ("locks_pages", False, "http://oaktable.net/content/fetch-first-update"),
         ("has_empty_string", False, RELEASES + "19/sqlrf/Nulls.html"),
         ("language", "PL/SQL", RELEASES + "19/lnpls/plsql-data-types.html"),
         ("minus", "MINUS", ORACLE + "database/122/SQLRF/The-UNION-ALL-INTERSECT-MINUS-Operators.htm"),
@@ -86,7 +91,7 @@ PAGES = {
 @pytest.mark.parametrize("name", PAGES)
 def test_each_part_of_a_dialect_has_its_page(name):
     dialect = getattr(dialects, name)
-    parts, plain = asdict(dialect), asdict(Dialect('"', limits=False, fold=dialect.fold))
+    parts, plain = asdict(dialect), asdict(Dialect('"', fold=dialect.fold))
     assert {part for part in parts if parts[part] != plain[part]} == {part for part, _, _ in PAGES[name]}
     for part, words, page in PAGES[name]:
         assert words in parts[part] if words and isinstance(words, str) else parts[part] == words, page

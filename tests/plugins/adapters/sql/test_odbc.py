@@ -55,7 +55,7 @@ class StandIn:
             return self._with([])
         return self._with([("v", 1252)] if "CodePage" in sql else [("WE8ISO8859P1",)])
 
-    def columns(self, table: str) -> StandIn:
+    def columns(self, table: str, **place: str) -> StandIn:
         return self._with([("", "", table, "v", 0, self.type_name), ("", "", table + "x", "v", 0, "other")])
 
     def procedureColumns(self, **names: str) -> StandIn:
@@ -314,6 +314,7 @@ async def test_oracle_locks_one_page_and_is_not_serializable(monkeypatch):
     database = await odbc.connect_odbc("DSN=erp", None, locks=True, table="t")
     await Pages(SqlSource(sql=DB.url, table="t", key="v", delete=True), database).read(None, 5, lock=True)
     await database.close()
+    assert connection.statements[-2].endswith('ORDER BY "v" FETCH FIRST 6 ROWS ONLY')
     assert connection.statements[-1].endswith('AND ("v" <= ?\n) ORDER BY "v" FOR UPDATE')
 
 
@@ -327,13 +328,23 @@ def test_a_view_of_oracle_that_refuses_locks_is_read_serializably(monkeypatch):
     assert (dialect.lock, settings) == ("", {pyodbc.SQL_ATTR_TXN_ISOLATION: pyodbc.SQL_TXN_SERIALIZABLE})
 
 
+async def test_the_code_pages_of_a_table_come_from_its_own_database(monkeypatch):
+    connection = connect_to(monkeypatch, SQL_SERVER, ("varchar", str, 20, 0))
+    async with opened(DB, table="[old.erp]..[t]") as target:
+        assert await outcomes(target, [{"v": "Łukasz"}]) == ["Rejected"]
+    assert 'SELECT * FROM "old.erp".."t" WHERE 1 = 0' in connection.statements
+    assert any('FROM "old.erp".sys.columns' in sql for sql in connection.statements)
+
+
 async def test_sql_server_gets_the_with_of_a_query_first(monkeypatch):
     connection = connect_to(monkeypatch, SQL_SERVER, ("nvarchar", str, 20, 0))
     database = await odbc.connect_odbc("DSN=erp", None, locks=False)
     query = "WITH a AS (SELECT v FROM t) SELECT v FROM a ORDER BY v;"
     await Pages(SqlSource(sql=DB.url, query=query, key="v", growing="v"), database).read(None, 5)
     await database.close()
-    assert connection.statements[-1].startswith("WITH a AS (SELECT v FROM t) SELECT * FROM (SELECT v FROM a \n) esb_")
+    assert connection.statements[-1].startswith(
+        "WITH a AS (SELECT v FROM t) SELECT TOP (6) * FROM (SELECT v FROM a \n) esb_"
+    )
 
 
 @pytest.mark.parametrize(("old", "refuses", "reason"), [(9, False, "would replace 9"), (2, True, "row 1 to row 2: ")])
