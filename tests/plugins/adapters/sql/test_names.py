@@ -27,7 +27,8 @@ OTHER_KEYS = {
     *("sql", "password", "tls", "time_zone", "query", "where", "overlap", "start", "mark", "delete", "listen", "page"),
     *("arguments", "return_code", "statement", "no_row", "rows", "ignore", "connections"),
 }
-on_all = pytest.mark.parametrize("db", [pytest.param(name, marks=MARKS[name]) for name in MARKS], indirect=True)
+DATABASES = [pytest.param(name, marks=MARKS[name]) for name in MARKS if name != "sqlite+odbc"]
+"""The ODBC driver of SQLite reports only what follows the last dot in the name of a column."""
 
 
 @pytest.fixture(scope="module")
@@ -109,7 +110,7 @@ def test_a_statement_may_have_dots_and_brackets_in_a_name() -> None:
     assert bind_names("SELECT ARRAY[[1], [2]], :a, b[1]", "odbc")[1] == ("a",)
 
 
-@on_all
+@pytest.mark.parametrize("db", DATABASES, indirect=True)
 async def test_tables_are_written_and_read_by_names_in_quotes(db: Server) -> None:
     head = {"table": "[A.Head]", "id_column": '"Sent By"'}
     async with opened(db, **head, upsert="`No.`", lines={"lines": "[A.Line]]].[Head No.]"}) as target:
@@ -125,3 +126,13 @@ async def test_tables_are_written_and_read_by_names_in_quotes(db: Server) -> Non
     ):
         await until(lambda: run(db, 'SELECT count(*) FROM "A.Line]"') == ["0"])
     assert [taken.body for taken in accept.taken] == [b"3", *[b"2"] * 8]
+
+
+@pytest.mark.mariadb
+async def test_a_procedure_in_quotes_is_found_in_the_catalogue(mariadb: Server) -> None:
+    mariadb.run("""CREATE TABLE booked (number text); CREATE TABLE `A.Ids` (`Id.` varchar(200) PRIMARY KEY);
+        CREATE PROCEDURE `A.Book` (number decimal(9,1)) INSERT INTO booked VALUES (number)""")
+    options = {"procedure": "`A.Book`", "arguments": ["number"], "id_table": "[A.Ids]", "id_column": "[Id.]"}
+    async with opened(mariadb, **options) as target:
+        assert await outcomes(target, [{"number": 2.5}, {"number": 2.55}]) == ["Receipt", "Rejected"]
+    assert mariadb.run("SELECT number FROM booked") == ["2.5"]
