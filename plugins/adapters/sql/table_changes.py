@@ -20,9 +20,11 @@ class TransactionUndone(Rejected):
 
 async def ask_about(database: Database, query: str, table: str) -> Sequence[Values]:
     """Runs one of the dialect's catalogue queries for a table, and returns its rows: none if the dialect lacks the
-    query.
+    query, or if the table is in another database.
     """
-    return (await database.fetch(query, schema_and_name(table), MAX_NAMES)).values if query else ()
+    if not query or not await _is_in_own_database(database, table):
+        return ()
+    return (await database.fetch(query, schema_and_name(table), MAX_NAMES)).values
 
 
 async def require_known_table(database: Database, table: str) -> None:

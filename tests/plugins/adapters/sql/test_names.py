@@ -25,7 +25,7 @@ from support.waiting import until
 ERP = "odbc:DSN=erp"
 OTHER_KEYS = {
     *("sql", "password", "tls", "time_zone", "query", "where", "overlap", "start", "mark", "delete", "listen", "page"),
-    *("arguments", "return_code", "statement", "no_row", "rows", "ignore", "connections"),
+    *("arguments", "outputs", "return_code", "statement", "no_row", "rows", "ignore", "connections"),
 }
 DATABASES = [pytest.param(name, marks=MARKS[name]) for name in MARKS if name != "sqlite+odbc"]
 """The ODBC driver of SQLite reports only what follows the last dot in the name of a column."""

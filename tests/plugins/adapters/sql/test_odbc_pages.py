@@ -14,7 +14,7 @@ from esb_plugins.adapters.sql.options import SqlSource
 from esb_plugins.adapters.sql.reading.pages import Pages
 from esb_plugins.adapters.sql.reading.position import Edge, mark_of
 from esb_plugins.adapters.sql.statements import PARAMETER, Dialect
-from esb_plugins.adapters.sql.table_changes import require_known_table
+from esb_plugins.adapters.sql.table_changes import ask_about, require_known_table
 from msgspec.structs import replace
 
 from esb import Unavailable
@@ -91,5 +91,6 @@ async def test_the_keys_of_another_database_are_not_sought_in_this_one(file: sql
     dialect = replace(odbc.dialect_of("Microsoft SQL Server", '"'), obstacle="")
     product: Any = Product(file, dialect, TOP)
     await require_known_table(product, "[erp].[dbo].[t]")
+    assert not await ask_about(product, dialect.primary_key, table)
     with pytest.raises(Unavailable, match="connect to its own database"):
         await require_known_table(product, table)
