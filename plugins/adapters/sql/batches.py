@@ -16,9 +16,13 @@ JOINED_QUERIES: Final = ("UNION", "EXCEPT", "INTERSECT", "MINUS")
 _BLOCKS: Final = ("BEGIN", "END", "ELSE", "THEN", "ATOMIC", "TRY", "CATCH", "LOOP")
 """Keywords that stand alone between the statements of a block."""
 CONTROLS: Final = ("IF", "ELSIF", "ELSEIF", "WHILE", "EXCEPTION", "PRINT", "RAISERROR", "THROW", "RETURN")
-_FIRST_WORDS: Final = (*CALLS, *WRITES, *_BLOCKS, *CONTROLS, "SELECT", "SET", "DECLARE", "COMMIT", "ROLLBACK", "DROP")
+_FIRST_WORDS: Final = (
+    *(*CALLS, *WRITES, *_BLOCKS, *CONTROLS),
+    *("SELECT", "SET", "DECLARE", "COMMIT", "ROLLBACK", "CREATE", "ALTER", "DROP", "TRUNCATE", "GOTO", "BREAK"),
+)
 _BEFORE_OPERAND: Final = (
-    *".,=<>+-/|",
+    *".,=<>+-*/%|",
+    "CHARACTER",
     *("SELECT", "SET", "UPDATE", "INTO", "FROM", "JOIN", "WHERE", "AND", "OR", "NOT", "ON", "BY", "AS", "RETURNING"),
 )
 _INSERTED: Final = frozenset(("VALUES", "VALUE", "SELECT", "SET"))
@@ -71,8 +75,8 @@ def _simplified(nodes: list[Node]) -> list[Node]:
     for node in nodes:
         last = kept[-1].word if kept else ""
         is_count = node.text == "(" or node.text.isdigit()
-        if last in ("@", "@@", "#", "##"):
-            kept[-1] = Node(kept[-1].text + node.text, node.inner, node.number)
+        if last in ("@", "@@", "#", "##") and (node.text[0].isalnum() or node.text[0] in "_@#"):
+            kept[-1] = Node(kept[-1].text + node.text)
         elif (last == "WITH" and node.text == "(") or (last == "TOP" and is_count and _has_top(kept)):
             kept.pop()
         else:
@@ -94,7 +98,9 @@ def _begins_statement(current: list[Node], node: Node, after: Node) -> bool:
     words = [one.word for one in current]
     verb = words[0]
     last = words[-1]
-    if verb == "MERGE" or (last in _BEFORE_OPERAND and node.word != "ATOMIC"):  # MERGE needs its semicolon
+    if (verb, last) == ("SET", "ON") or (last, node.word) == ("NOT", "ATOMIC"):  # as in SET NOCOUNT ON
+        return True
+    if verb == "MERGE" or last in _BEFORE_OPERAND:  # MERGE needs its semicolon
         return False
     lacks_values = verb in ("INSERT", "REPLACE") and _INSERTED.isdisjoint(words)
     match node.word:
@@ -102,6 +108,8 @@ def _begins_statement(current: list[Node], node: Node, after: Node) -> bool:
             return not (lacks_values or last in (*JOINED_QUERIES, "ALL", "DISTINCT"))
         case "SET":
             return not (lacks_values or (verb == "UPDATE" and "SET" not in words))
+        case "REPLACE" | "INSERT" | "TRUNCATE":
+            return after.text != "("
         case "UPDATE":
             return verb == "SET" or last not in ("DO", "KEY", "FOR")
     return True

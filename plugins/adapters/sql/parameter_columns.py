@@ -163,8 +163,12 @@ class _Catalogue:
         column = column_of_type(declared, dialect)
         if column is None or not (declared.has_code_page and dialect.code_page):
             return column
-        found = await self._database.fetch(dialect.code_page, (), 1)
-        return replace(column, encoding=encoding_of(found.values[0][0])) if found.values else column
+        found = await _if_visible(self._read_code_page())
+        return replace(column, encoding=encoding_of(found[0])) if found else column
+
+    async def _read_code_page(self) -> Sequence[object]:
+        rows = await self._database.fetch(self._database.dialect.code_page, (), 1)
+        return [row[0] for row in rows.values]
 
 
 def _find(columns: Sequence[Column], key: str | int) -> Column | None:

@@ -200,8 +200,8 @@ def _split_alias(item: list[Node]) -> tuple[str, list[Node]]:
     if len(item) > 2 and item[0].name and item[1].text == "=":
         return item[0].name, item[2:]
     if len(item) > 2 and item[-2].word == "AS":
-        return item[-1].name, item[:-2]
-    if len(item) > 1 and item[-1].name and item[-2].text not in (*".:+-*/|%",):
+        return item[-1].name or item[-1].text.strip("'"), item[:-2]
+    if len(item) > 1 and item[-1].name and item[-2].text not in ".:+-*/|%":
         return item[-1].name, item[:-1]
     return item[-1].name, item
 

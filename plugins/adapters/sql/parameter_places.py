@@ -105,10 +105,8 @@ class _Tracer:
     def _write(self, statement: list[Node]) -> None:
         """Follows the values of each INSERT and each SET in a statement."""
         written = written_tables(statement)
-        stored = [table for table in written if table.path and table.path[-1].name.lower() not in self._scope.queries]
-        tables = {table.alias: name_of(table.path, self._fold) for table in stored}
-        derived = [table for table in written if table not in stored]
-        scope = self._scope.with_tables([*derived, *read_tables(statement)])
+        tables = {table.alias: name_of(table.path, self._fold) for table in written if table.path}
+        scope = self._scope.with_tables([*written, *read_tables(statement)])
         words = [node.word for node in statement]
         for at, word in enumerate(words, 1):
             rest = statement[at:]
@@ -163,8 +161,8 @@ class _Tracer:
             nodes = nodes[2:]
         path, rest = path_of(nodes)
         arguments = rest[0].inner if [node.text for node in rest] == ["("] else rest
-        arguments = [node for node in arguments if node.word not in ("OUTPUT", "OUT")]
-        for at, item in enumerate(items_of(list(takewhile(lambda node: node.word != "WITH", arguments)))):
+        for at, whole in enumerate(items_of(list(takewhile(lambda node: node.word != "WITH", arguments)))):
+            item = whole[:-1] if whole[-1].word in ("OUTPUT", "OUT") and len(whole) > 1 else whole
             signs = list(takewhile(lambda node: node.text in (":", "=", ">"), item[1:]))
             key = (item[0].name or item[0].text) if signs else at
             value = item[len(signs) + 1 :] if signs else item
@@ -185,8 +183,7 @@ class _Tracer:
         scope = self._scope.with_tables(read_tables(statement))
         words = [node.word for node in statement]
         if "INTO" in words:
-            fields = self._scope.fields_of(statement, follows_casts=False)
-            for field in fields:
+            for field in self._scope.fields_of(statement, follows_casts=False):
                 self._put(field.origins, None)
             return
         for item in items_of(statement[1:]):

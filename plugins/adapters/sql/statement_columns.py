@@ -96,8 +96,11 @@ def key_parameters(sql: str, kind: Kind, column_names: Mapping[int, str] | None 
     verb = next((word for word in words if word in _VERBS), "")
     if change is None or verb == "CALL" or (verb == "INSERT" and "UPDATE" not in words and words[1:3] != _OR_REPLACE):
         return None
-    uses = find_uses(sql, kind)
-    columns = {use.number: str(use.place.key).lower() for use in uses if isinstance(use.place, ColumnPlace)}
+    columns = {
+        use.number: str(use.place.key).lower()
+        for use in find_uses(sql, kind)
+        if isinstance(use.place, ColumnPlace) and change.name in use.place.tables
+    }
     columns |= {number: name.lower() for number, name in (column_names or {}).items() if number in columns}
     if "CONFLICT" in words[:-1]:
         key = {node.name.lower() for node in nodes[words.index("CONFLICT") + 1].inner}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator
-from itertools import count, takewhile
+from itertools import count, pairwise, takewhile
 from typing import Final
 
 from esb_plugins.adapters.sql.address import Kind
@@ -13,10 +13,7 @@ from esb_plugins.adapters.sql.statements import PARAMETER, tokens_of
 from msgspec import Struct
 
 _NAME: Final = re.compile(r'[^\W\d][\w$]*|".+"|`.+`|\[.+]')
-_AFTER_LIST: Final = (
-    *("WHERE", "FROM", "INTO", "RETURNING", "OUTPUT", "ON", "WHEN", "ORDER", "LIMIT", "UNION", "DELETE"),
-    ";",
-)
+_AFTER_LIST: Final = (*("WHERE", "FROM", "INTO", "RETURNING", "OUTPUT", "ON", "WHEN"), *("ORDER", "LIMIT", "UNION", "DELETE", "OPTION"))
 
 
 class Node(Struct, frozen=True):
@@ -73,7 +70,10 @@ def name_of(path: list[Node], fold: Callable[[str], str] = str) -> str:
 def items_of(nodes: list[Node]) -> list[list[Node]]:
     """Splits the nodes at each comma into items, up to a keyword that ends the list, such as WHERE."""
     items: list[list[Node]] = [[]]
-    for node in takewhile(lambda node: node.word not in _AFTER_LIST, nodes):
+    for node, after in pairwise([*nodes, Node(",")]):
+        is_name = after.text in ("=", ",")  # such as a column `output`
+        if node.text == ";" or (node.word in _AFTER_LIST and not is_name):
+            break
         if node.text == ",":
             items.append([])
         else:

@@ -73,6 +73,10 @@ USES = [
     ("UPDATE t SET x = CASE WHEN :a > 0 THEN :b ELSE 0 END, y = CAST(:c AS date)", "b>? c>?"),
     ("INSERT INTO t SELECT u.*, :a FROM u", "a>?"),
     ("INSERT INTO #t (x) VALUES (:a)", "a>.x"),
+    ("SET NOCOUNT ON INSERT t (x) VALUES (:a) SET XACT_ABORT ON UPDATE t SET y = :b OPTION (MAXDOP 1)", "a>t.x b>t.y"),
+    ("INSERT INTO t (output, y, z) SELECT 2 * IF(n, 1, 0), :a, :b FROM u", "a>t.y b>t.z"),
+    ("EXEC book @from = :a OUTPUT, @b = @x OUT, @c = :c; CALL book(order => :d)", "a>book(@from) c>book(@c) d>book(order)"),
+    ("WITH t AS (SELECT :a AS 'a') INSERT INTO t (x) SELECT a FROM t", "a>t.x"),
     ("DELETE FROM t WHERE k = :k", ""),
 ]
 
