@@ -13,7 +13,12 @@ from esb_plugins.adapters.sql.statements import PARAMETER, tokens_of
 from msgspec import Struct
 
 _NAME: Final = re.compile(r'[^\W\d][\w$]*|".+"|`.+`|\[.+]')
-_AFTER_LIST: Final = (*("WHERE", "FROM", "INTO", "RETURNING", "OUTPUT", "ON", "WHEN"), *("ORDER", "LIMIT", "UNION", "DELETE", "OPTION"))
+_AFTER_LIST: Final = (
+    "WHERE", "FROM", "INTO", "RETURNING", "OUTPUT", "ON", "WHEN", "ORDER", "LIMIT", "UNION", "DELETE", "OPTION",
+)  # fmt: skip
+    *("WHERE", "FROM", "INTO", "RETURNING", "OUTPUT", "ON", "WHEN"),
+    *("ORDER", "LIMIT", "UNION", "DELETE", "OPTION"),
+)
 
 
 class Node(Struct, frozen=True):

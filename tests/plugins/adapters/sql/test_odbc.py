@@ -422,6 +422,12 @@ async def test_a_variable_of_sql_server_replaces_no_letter_on_the_way_to_a_unico
     assert found == ["Rejected", "Rejected", "Receipt"]
 
 
+async def test_an_empty_text_does_not_reach_a_number_through_a_variable(monkeypatch):
+    connect_to(monkeypatch, SQL_SERVER, ("int", int, 10, 0))
+    async with opened(DB, statement="DECLARE @v nvarchar(9) = :v; INSERT t (v) VALUES (@v)") as target:
+        assert await outcomes(target, [{"v": ""}, {"v": None}, {"v": "7"}]) == ["Rejected", "Receipt", "Receipt"]
+
+
 async def test_values_without_a_list_of_columns_skip_the_identity_of_sql_server(monkeypatch):
     connection = connect_to(monkeypatch, SQL_SERVER, ("nvarchar", str, 3, 0))
     connection.description.insert(0, ("id", int, None, 10, 10, 0, False))

@@ -75,7 +75,10 @@ USES = [
     ("INSERT INTO #t (x) VALUES (:a)", "a>.x"),
     ("SET NOCOUNT ON INSERT t (x) VALUES (:a) SET XACT_ABORT ON UPDATE t SET y = :b OPTION (MAXDOP 1)", "a>t.x b>t.y"),
     ("INSERT INTO t (output, y, z) SELECT 2 * IF(n, 1, 0), :a, :b FROM u", "a>t.y b>t.z"),
-    ("EXEC book @from = :a OUTPUT, @b = @x OUT, @c = :c; CALL book(order => :d)", "a>book(@from) c>book(@c) d>book(order)"),
+    (
+        "EXEC book @from = :a OUTPUT, @b = @x OUT, @c = :c; CALL book(order => :d)",
+        "a>book(@from) c>book(@c) d>book(order)",
+    ),
     ("WITH t AS (SELECT :a AS 'a') INSERT INTO t (x) SELECT a FROM t", "a>t.x"),
     ("DELETE FROM t WHERE k = :k", ""),
 ]
