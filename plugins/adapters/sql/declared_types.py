@@ -1,20 +1,17 @@
-"""Reads the type that a statement gives a variable or a cast. Both cut and round without an error. Pure functions."""
+"""Gives the column for the type of a variable or a cast. Both cut and round without an error. Pure functions."""
 
 from __future__ import annotations
 
-from itertools import takewhile
 from typing import Final
 
 from esb_plugins.adapters.sql.columns import Column
 from esb_plugins.adapters.sql.moments import MICROSECOND_DIGITS
-from esb_plugins.adapters.sql.statement_nodes import Node
+from esb_plugins.adapters.sql.statement_nodes import DeclaredType
 from esb_plugins.adapters.sql.statements import Dialect
-from msgspec import Struct
 from msgspec.structs import replace
 
 CAST_LENGTH: Final = 30
 """The length of a text type without a size in a cast of T-SQL. A variable has the length 1."""
-_AFTER_TYPE: Final = ("DEFAULT", "NOT", "COLLATE", "UNSIGNED")
 _WHOLE: Final = ("int", "integer", "bigint", "smallint", "tinyint", "int2", "int4", "int8", "pls_integer", "signed")
 _DECIMAL: Final = ("decimal", "dec", "numeric", "number")
 _WITH_CODE_PAGE: Final = ("varchar", "char", "character", "character varying")
@@ -47,25 +44,9 @@ _OF_LANGUAGE: Final = {
 }
 
 
-class DeclaredType(Struct, frozen=True):
-    """A type as a statement spells it, in lower case. `sizes` are the words in its brackets, such as 9, 2 or max."""
-
-    name: str
-    sizes: tuple[str, ...] = ()
-    is_variable: bool = False
-
-    @property
-    def has_code_page(self) -> bool:
-        """Whether SQL Server keeps such a text in the code page of the database."""
-        return self.name in _WITH_CODE_PAGE
-
-
-def type_at(nodes: list[Node]) -> DeclaredType:
-    """Parses the type at the start of `nodes`, such as `decimal(9, 2)` in `decimal(9, 2) = :price`."""
-    spelled = list(takewhile(lambda node: node.text not in "=:," and node.word not in _AFTER_TYPE, nodes))
-    name = " ".join(node.name or node.text for node in spelled if node.text != "(")
-    sizes = [size.text.lower() for node in spelled for size in node.inner if size.text != ","]
-    return DeclaredType(name.lower(), tuple(sizes))
+def has_code_page(declared: DeclaredType) -> bool:
+    """Whether SQL Server keeps a text of this type in the code page of the database."""
+    return declared.name in _WITH_CODE_PAGE
 
 
 def column_of_type(declared: DeclaredType, dialect: Dialect) -> Column | None:

@@ -8,11 +8,12 @@ from typing import Final
 from esb_plugins.adapters.sql.address import Kind, parse_address
 from esb_plugins.adapters.sql.columns import TIME_KINDS, Column, encoding_of
 from esb_plugins.adapters.sql.database import ConnectionLost, Database
-from esb_plugins.adapters.sql.declared_types import DeclaredType, column_of_type
+from esb_plugins.adapters.sql.declared_types import column_of_type, has_code_page
 from esb_plugins.adapters.sql.list_parameters import find_comparisons
 from esb_plugins.adapters.sql.options import SqlTarget
 from esb_plugins.adapters.sql.parameter_places import ArgumentPlace, ColumnPlace, Place, find_uses
 from esb_plugins.adapters.sql.statement_columns import comparisons_of, key_parameters
+from esb_plugins.adapters.sql.statement_nodes import DeclaredType
 from esb_plugins.adapters.sql.statements import words_of
 from esb_plugins.adapters.sql.table_changes import ask_about
 from msgspec import Struct
@@ -161,7 +162,7 @@ class _Catalogue:
     async def _column_of_type(self, declared: DeclaredType) -> Column | None:
         dialect = self._database.dialect
         column = column_of_type(declared, dialect)
-        if column is None or not (declared.has_code_page and dialect.code_page):
+        if column is None or not (has_code_page(declared) and dialect.code_page):
             return column
         found = await _if_visible(self._read_code_page())
         return replace(column, encoding=encoding_of(found[0])) if found else column

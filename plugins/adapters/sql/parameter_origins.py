@@ -7,8 +7,7 @@ from itertools import zip_longest
 from typing import Final
 
 from esb_plugins.adapters.sql.batches import JOINED_QUERIES, TableReference, read_tables
-from esb_plugins.adapters.sql.declared_types import DeclaredType, type_at
-from esb_plugins.adapters.sql.statement_nodes import Node, items_of, path_of
+from esb_plugins.adapters.sql.statement_nodes import DeclaredType, Node, items_of, path_of, type_at
 from esb_plugins.adapters.sql.statements import PARAMETER
 from msgspec import Struct
 from msgspec.structs import replace

@@ -10,9 +10,8 @@ from itertools import takewhile
 
 from esb_plugins.adapters.sql.address import Kind
 from esb_plugins.adapters.sql.batches import CALLS, CONTROLS, read_tables, split_statements, written_tables
-from esb_plugins.adapters.sql.declared_types import DeclaredType, type_at
 from esb_plugins.adapters.sql.parameter_origins import QUERY_WORDS, Field, Origin, Scope, is_query, named_queries
-from esb_plugins.adapters.sql.statement_nodes import Node, items_of, name_of, nodes_of, path_of
+from esb_plugins.adapters.sql.statement_nodes import DeclaredType, Node, items_of, name_of, nodes_of, path_of, type_at
 from msgspec import Struct
 from msgspec.structs import replace
 

@@ -1,4 +1,4 @@
-"""Parses SQL into tokens that are nested by their brackets, and splits off names and lists. Pure functions."""
+"""Parses SQL into tokens that are nested by their brackets, and splits off names, lists and types. Pure functions."""
 
 from __future__ import annotations
 
@@ -16,9 +16,7 @@ _NAME: Final = re.compile(r'[^\W\d][\w$]*|".+"|`.+`|\[.+]')
 _AFTER_LIST: Final = (
     "WHERE", "FROM", "INTO", "RETURNING", "OUTPUT", "ON", "WHEN", "ORDER", "LIMIT", "UNION", "DELETE", "OPTION",
 )  # fmt: skip
-    *("WHERE", "FROM", "INTO", "RETURNING", "OUTPUT", "ON", "WHEN"),
-    *("ORDER", "LIMIT", "UNION", "DELETE", "OPTION"),
-)
+_AFTER_TYPE: Final = ("DEFAULT", "NOT", "COLLATE", "UNSIGNED")
 
 
 class Node(Struct, frozen=True):
@@ -39,6 +37,14 @@ class Node(Struct, frozen=True):
     def name(self) -> str:
         """The token as an identifier without its quotes, or "" if it is no identifier."""
         return plain_column(self.text) if _NAME.fullmatch(self.text) else ""
+
+
+class DeclaredType(Struct, frozen=True):
+    """A type as a statement spells it, in lower case. `sizes` are the words in its brackets, such as 9, 2 or max."""
+
+    name: str
+    sizes: tuple[str, ...] = ()
+    is_variable: bool = False
 
 
 def nodes_of(sql: str, kind: Kind) -> list[Node]:
@@ -84,3 +90,11 @@ def items_of(nodes: list[Node]) -> list[list[Node]]:
         else:
             items[-1].append(node)
     return list(filter(None, items))
+
+
+def type_at(nodes: list[Node]) -> DeclaredType:
+    """Parses the type at the start of `nodes`, such as `decimal(9, 2)` in `decimal(9, 2) = :price`."""
+    spelled = list(takewhile(lambda node: node.text not in "=:," and node.word not in _AFTER_TYPE, nodes))
+    name = " ".join(node.name or node.text for node in spelled if node.text != "(")
+    sizes = [size.text.lower() for node in spelled for size in node.inner if size.text != ","]
+    return DeclaredType(name.lower(), tuple(sizes))

@@ -9,10 +9,11 @@ from pathlib import Path
 import pytest
 from esb_plugins.adapters.sql import TARGET, dialects
 from esb_plugins.adapters.sql.columns import fit
-from esb_plugins.adapters.sql.declared_types import DeclaredType, column_of_type
+from esb_plugins.adapters.sql.declared_types import column_of_type
 from esb_plugins.adapters.sql.options import SqlTarget
 from esb_plugins.adapters.sql.parameter_places import ArgumentPlace, ColumnPlace, Use, find_uses
 from esb_plugins.adapters.sql.statement_columns import statement_key, table_of
+from esb_plugins.adapters.sql.statement_nodes import DeclaredType
 from esb_plugins.adapters.sql.statements import bind_names
 from support.plugin_context import FakeServices, make_context, options_of
 from support.servers.databases import sqlite_file
