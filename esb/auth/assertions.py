@@ -15,7 +15,7 @@ from msgspec import Struct
 from esb.auth.secret_texts import Resolve, SecretTexts
 from esb.config.specs.access import AuthSpec
 from esb.errors import Unauthorized
-from esb.pem import read_pem
+from esb.network.pem import read_pem
 
 if TYPE_CHECKING:
     from joserfc.jwk import ECKey, RSAKey
@@ -46,7 +46,7 @@ def sign_assertion(spec: AuthSpec, resolve: Resolve, now: float) -> str:
 
     request = spec.token_request
     texts = SecretTexts(resolve)
-    signing = _signing_key(spec, resolve)
+    signing = read_signing_key(spec, resolve)
     header = {"typ": "JWT", **signing.header}
     if request.algorithm is not None:
         header["alg"] = request.algorithm
@@ -78,10 +78,11 @@ def sign_assertion(spec: AuthSpec, resolve: Resolve, now: float) -> str:
 
 def has_scope_in_assertion(spec: AuthSpec, resolve: Resolve) -> bool:
     """Whether the key is that of a service account, whose provider reads the scope from the assertion."""
-    return spec.token_request.grant is not None and _signing_key(spec, resolve).account is not None
+    return spec.token_request.grant is not None and read_signing_key(spec, resolve).account is not None
 
 
-def _signing_key(spec: AuthSpec, resolve: Resolve) -> SigningKey:
+def read_signing_key(spec: AuthSpec, resolve: Resolve) -> SigningKey:
+    """Reads the `private_key` of a login. Raises Unauthorized."""
     from joserfc.errors import JoseError
 
     try:

@@ -26,7 +26,7 @@ from esb.admin.api.addresses import (
 from esb.admin.api.releases import RELEASE_PATH, TOO_OLD_CODE, is_too_old, read_release
 from esb.cli.terminal import current_user
 from esb.errors import EsbError
-from esb.pem import read_pem
+from esb.network.pem import read_pem
 from esb.redaction import Secrets
 
 if TYPE_CHECKING:

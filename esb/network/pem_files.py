@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from esb.pem import read_pem
+from esb.network.pem import read_pem
 
 _MFD_CLOEXEC: Final = 1
 

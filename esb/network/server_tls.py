@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Final
 
 from esb.clock import Clock
+from esb.network.pem import not_after
 from esb.network.pem_files import load_identity, strict_copy
-from esb.pem import not_after
 
 log = logging.getLogger("esb.tls")
 

@@ -18,7 +18,7 @@ from esb.admin.api.http_api import serve_api
 from esb.admin.monitoring.metrics import Metrics
 from esb.clock import VirtualClock
 from esb.features.alerts.watcher import AlertWatcher, group_reader
-from esb.pem import not_after
+from esb.network.pem import not_after
 from esb.testing.harness import open_harness
 
 PROMETHEUS = ROOT / "deploy" / "prometheus"

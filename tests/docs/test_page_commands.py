@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 from support import scripted_registry
 from support.amqp_bus import publish
+from support.as2_bus import certificate_of
 from support.debezium import parcel_changes
 from support.documents import Neighbour, Reader, blocks, commands, reading, shows
 from support.list_apis import Crm, LogPlatform, serving
@@ -110,7 +111,11 @@ def test_the_page_of_partners(reader: Reader) -> None:
     def with_a_partner() -> None:
         shutil.copy(DOCS.parent / "examples/partners/certificates/bolt.pem", reader.folder / "certificates")
 
-    walk(DOCS / "tasks" / "partners.md", reader, {2: with_a_partner})
+    def with_more_certificates() -> None:
+        (reader.folder / "certificates/bolt-new.pem").write_bytes(certificate_of("NEXT"))
+        (reader.folder / "certificates/cora.pem").write_bytes(certificate_of("OLD"))
+
+    walk(DOCS / "tasks" / "partners.md", reader, {2: with_a_partner, 3: with_more_certificates})
 
 
 def test_the_page_of_debezium(reader: Reader) -> None:

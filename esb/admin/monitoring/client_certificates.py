@@ -17,8 +17,8 @@ from esb.config.specs.components import ComponentSpec
 from esb.config.ways import steps_of_config
 from esb.errors import EsbError, join_first
 from esb.groups import group_pairs
+from esb.network.pem import read_validity
 from esb.network.server_tls import EXPIRY_WARNING_S, describe_expiry
-from esb.pem import read_validity
 
 LAST_PART_OF_LIFE: Final = 0.25
 """An expiry is a problem in it. Tools renew a short-lived certificate before that."""

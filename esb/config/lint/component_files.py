@@ -59,7 +59,7 @@ def read_component_files(config: Config, context_of: Callable[[ComponentSpec, st
             try:
                 result = spec.component.check_files(spec.options, context)
             except OptionError as error:
-                at_cell = locate_at_cell(config, spec.option_place((error.option,)), error.problems[0])
+                at_cell = locate_at_cell(config, spec.error_place(error.option), error.problems[0])
                 problems += [at_cell] if at_cell else locate_option_error(spec, error, config)
                 continue
             if isinstance(result, DescribedPeer):

@@ -94,6 +94,12 @@ class ComponentSpec(Struct, frozen=True, kw_only=True):
         """The place of the value at this path of its options."""
         return (*self.place, self.component.name if path[0] == self.component.main else path[0], *path[1:])
 
+    def error_place(self, option: str) -> Place:
+        """The place that an OptionError names: `tls.ca` is a nested key, `certificate.1` an item of a list, and "" the
+        main option."""
+        path = [int(part) if part.isdecimal() else part for part in option.split(".") if part]
+        return self.option_place(tuple(path) or (self.component.main,))
+
     def option(self, name: BusOption, default: Any = None) -> Any:
         """Returns an option that the bus itself reads, or the default if this component has no such option."""
         return getattr(self.options, name, default)

@@ -29,8 +29,8 @@ from esb.engine.routing.compiled_route import all_steps
 from esb.engine.store.outbox.accounting import HOUR_S
 from esb.features.alerts.causes import HeldCause, read_causes
 from esb.features.alerts.records import read_incidents
+from esb.network.pem import not_after, read_pem
 from esb.network.tls import Tls
-from esb.pem import not_after, read_pem
 
 WEEKS: Final = 4
 """The earlier weeks with which the volume of an hour is compared."""

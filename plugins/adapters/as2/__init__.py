@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from esb_plugins.adapters.as2.endpoint import answer_closed, remove_partner
-from esb_plugins.adapters.as2.keyring import check_certificates, list_ends
+from esb_plugins.adapters.as2.keyring import check_certificates, check_secret, list_ends
 from esb_plugins.adapters.as2.options import As2Options, As2Source, As2Target, check_source, check_target
 from esb_plugins.adapters.as2.receipt_address import find_receipt_url
 from esb_plugins.adapters.http.target import probe as probe_http
@@ -114,6 +114,7 @@ SOURCE: Final = Component(
     traits=lambda options: ["callers", "guarded", "evidence"],
     check=check_source,
     check_files=check_certificates,
+    check_secret=check_secret,
     certificate_ends=list_ends,
     private_keys=("key",),
     exclusive_names=lambda options: [f"AS2 from {options.them} to {options.us} on listener {options.listener}"],
@@ -148,6 +149,7 @@ TARGET: Final[Component[As2Target]] = Component(
     probe=probe,
     check=check_target,
     check_files=_check_target_files,
+    check_secret=check_secret,
     certificate_ends=list_ends,
     private_keys=("key",),
     sample=SAMPLE,

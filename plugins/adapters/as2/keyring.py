@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key
 from esb_plugins.adapters.as2.options import As2Options
 from msgspec import Struct
 
-from esb import Context, OptionError, SecretMissing, read_pem
+from esb import Context, OptionError, Secret, SecretMissing, read_pem
 
 
 class Identity(NamedTuple):
@@ -51,10 +51,17 @@ def check_certificates(options: As2Options, context: Context) -> list[x509.Certi
     return theirs
 
 
+def check_secret(secret: Secret, options: As2Options, context: Context) -> None:
+    """Raises OptionError if one of our keys cannot be used."""
+    if secret in options.keys:
+        _read_identity(context.secret(secret))
+
+
 def _refuse_own_certificate(options: As2Options, ours: list[Identity], theirs: list[x509.Certificate]) -> None:
-    if options.them != options.us and any(identity.certificate in theirs for identity in ours):
-        hint = f"ask {options.them} for its own certificate, and name that one here"
-        raise OptionError("certificate", "the partner's certificate is our own", hint)
+    for place, certificate in zip(options.certificates, theirs, strict=True):
+        if options.them != options.us and any(identity.certificate == certificate for identity in ours):
+            hint = f"ask {options.them} for its own certificate, and name that one here"
+            raise OptionError(place, "the partner's certificate is our own", hint)
 
 
 @lru_cache(maxsize=16)  # checking a private key is slow, and all partners have the same
@@ -75,19 +82,19 @@ def _read_identity(secret: str) -> Identity:
 def _read_certificates(options: As2Options, context: Context) -> list[x509.Certificate]:
     """Reads the partner's certificates, each from a file or from its own text. Raises OptionError."""
     certificates = []
-    for text in options.certificates:
+    for place, text in options.certificates.items():
         try:
             is_file = text in options.certificate_files
             content = (context.folder / text).read_bytes() if is_file else text
             certificates.append(_parse_certificate(content))
         except OSError as error:
-            raise OptionError("certificate", f'"{text}" cannot be read: {error.strerror}', code="E121") from error
+            raise OptionError(place, f'"{text}" cannot be read: {error.strerror}', code="E121") from error
         except (ValueError, UnsupportedAlgorithm) as error:
             hint = (
                 "name a file that ends with .pem, .crt, .cer or .der, or paste the whole text of the certificate. "
-                "Of a .p7b file, take the partner's own certificate from the output of openssl pkcs7 -print_certs"
+                "Convert a .p7b file with openssl pkcs7 -print_certs"
             )
-            raise OptionError("certificate", f'"{text[:40]}" is no certificate with an RSA key', hint) from error
+            raise OptionError(place, f'"{text[:40]}" is no certificate with an RSA key', hint) from error
     return certificates
 
 

@@ -47,14 +47,18 @@ class As2Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
         return self.key if isinstance(self.key, list) else [Secret(self.key)]
 
     @property
-    def certificates(self) -> list[str]:
-        """The partner's certificates as they are written. An empty one, as from an empty cell, is left out."""
-        written = self.certificate if isinstance(self.certificate, list) else [self.certificate]
-        return [text.strip() for text in written if text.strip()]
+    def certificates(self) -> dict[str, str]:
+        """The partner's certificates as they are written, by their place in the options. An empty one, as from an empty
+        cell, is left out."""
+        if isinstance(self.certificate, list):
+            written = {f"certificate.{index}": text for index, text in enumerate(self.certificate)}
+        else:
+            written = {"certificate": self.certificate}
+        return {place: text.strip() for place, text in written.items() if text.strip()}
 
     @property
     def certificate_files(self) -> list[str]:
-        return [text for text in self.certificates if _CERTIFICATE_FILE.fullmatch(text)]
+        return [text for text in self.certificates.values() if _CERTIFICATE_FILE.fullmatch(text)]
 
     @property
     def http_options(self) -> HttpTarget:

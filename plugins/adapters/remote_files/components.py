@@ -43,6 +43,7 @@ from esb import (
     Remote,
     Sample,
     Script,
+    Secret,
     Source,
     SourcePeer,
     Target,
@@ -194,6 +195,13 @@ def _example(section: str) -> str:
     return f"{head}\n\n{section}\n"
 
 
+def _check_secret(secret: Secret, options: ServerOptions, context: Context) -> None:
+    if isinstance(options, SftpOptions) and secret == options.key:
+        from esb_plugins.adapters.remote_files import sftp
+
+        sftp.check_key(secret, options.passphrase, context)
+
+
 def _sample(protocol: str) -> Sample:
     return Sample(
         body=b"UNH+1+ORDERS:D:96A:UN'UNT+2+1'",
@@ -223,6 +231,7 @@ def _source(name: str, about: str, options: type[Any], library: str, server: str
         traits=lambda options: ["polls", "runs at open", "waits"],  # some servers let a file be read only once
         trusted=True,
         check=check_options,
+        check_secret=_check_secret,
         exclusive_names=exclusive_names,
         locations=lambda options: _locations(options, options.match, options.recursive),
         probe=probe,
@@ -252,6 +261,7 @@ def _target(name: str, about: str, options: type[Any], library: str, server: str
         open=open_target,
         trusted=True,
         check=check_options,
+        check_secret=_check_secret,
         probe=probe,
         needs={library: name},
         idempotent="by id",

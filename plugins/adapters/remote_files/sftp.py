@@ -10,6 +10,7 @@ import stat
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, replace
+from functools import lru_cache
 from posixpath import dirname, join
 from typing import Any, Final, TypeVar
 
@@ -39,7 +40,7 @@ from esb_plugins.file_kit.file_modes import folder_mode
 from esb_plugins.file_kit.large_listings import process_listing, share_loop
 from esb_plugins.file_kit.source_rules import IS_LINK, NOT_A_FILE
 
-from esb import Context, Unauthorized, Unavailable, describe, keep_alive, read_pem, unreachable
+from esb import Context, Secret, SecretMissing, Unauthorized, Unavailable, describe, keep_alive, read_pem, unreachable
 
 T = TypeVar("T")
 _STATUS_NAMES: Final = {
@@ -341,6 +342,13 @@ async def log_in(options: SftpOptions, context: Context) -> Login:
     return SftpSession(connection, client, home, float(options.answer_timeout))
 
 
+def check_key(key: Secret, passphrase: Secret | None, context: Context) -> None:
+    """Raises Unauthorized if the key cannot be used. A key whose passphrase is missing here cannot be judged."""
+    with suppress(SecretMissing):
+        _read_key(context.secret(key), None if passphrase is None else context.secret(passphrase))
+
+
+@lru_cache(maxsize=16)  # checking a private key is slow, and many partners may have the same
 def _read_key(text: str, passphrase: str | None) -> list[asyncssh.SSHKey]:
     try:
         return [asyncssh.import_private_key(read_pem(text).key, passphrase)]

@@ -12,7 +12,7 @@ from contextlib import asynccontextmanager
 from typing import Any, Final
 
 from esb_plugins.steps.pgp import gnupg, incoming, outgoing
-from esb_plugins.steps.pgp.keyring import Keyring
+from esb_plugins.steps.pgp.keyring import Keyring, check_keys
 from esb_plugins.steps.pgp.options import (
     DecryptOptions,
     EncryptOptions,
@@ -23,7 +23,7 @@ from esb_plugins.steps.pgp.options import (
     key_uses,
 )
 
-from esb import Component, Context, OptionError, Sample, StepEffect, hook
+from esb import Component, Context, OptionError, Sample, Secret, StepEffect, hook
 
 _KEY: Final = """\
 -----BEGIN PGP PUBLIC KEY BLOCK-----
@@ -82,6 +82,12 @@ async def _open(options: StepOptions, context: Context) -> AsyncIterator[Any]:
         await asyncio.to_thread(keyring.close)
 
 
+def _check_secret(secret: Secret, options: StepOptions, context: Context) -> None:
+    for use in key_uses(options):
+        if use.secret == secret and gnupg.is_installed():
+            check_keys(use, context.secret(secret))
+
+
 def _warnings(options: StepOptions) -> Iterator[OptionError]:
     if not gnupg.is_installed():
         yield OptionError("", "the program gpg is not in PATH, so messages will be parked", gnupg.HINT, code="W860")
@@ -98,6 +104,7 @@ def _step(name: str, about: str, options: type[Any], example: str) -> Component[
         trusted=True,
         blocking=True,
         check=check_options,
+        check_secret=_check_secret,
         warnings=_warnings,
         effect=_effect,
         sample=SAMPLE,

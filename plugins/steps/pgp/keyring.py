@@ -6,13 +6,13 @@ import math
 import threading
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from typing import Final, Literal
 
 from esb_plugins.steps.pgp.gnupg import SHORT_TIMEOUT_S, GpgFault, Home
 from msgspec import Struct
 
-from esb import Context, EsbError, Parked, describe
+from esb import Context, EsbError, OptionError, Parked, describe
 
 MAX_HOME_AGE_S: Final = 86_400.0
 """An older home is made anew, before a cleaner of temporary files removes a part of it."""
@@ -78,6 +78,10 @@ class KeyUse(Struct, frozen=True):
     secret: str
     role: Role
     passphrase: str | None = None
+
+    @property
+    def is_private(self) -> bool:
+        return self.role in ("decrypt", "sign")
 
     def end(self, keys: Sequence[PgpKey]) -> float:
         """Returns the time from which the keys can no longer be used in this role, or infinity if they never expire."""
@@ -191,21 +195,39 @@ def _is_stale(imported: Imported) -> bool:
     return time.monotonic() - imported.since > MAX_HOME_AGE_S or not (imported.home.folder / "pubring.kbx").exists()
 
 
-def _import_keys(home: Home, use: KeyUse, text: str) -> list[PgpKey]:
-    """Imports the OpenPGP keys of one secret into gpg's home folder, and returns them.
+def check_keys(use: KeyUse, text: str) -> None:
+    """Raises OptionError if a secret lacks the kind of key that its use needs."""
+    try:
+        with closing(Home()) as home:
+            _list_keys(home, use, _with_line_ends(text))
+    except (GpgFault, OSError) as error:
+        raise OptionError("key", describe(error)) from error
+
+
+def _with_line_ends(text: str) -> str:
+    """A key from a variable of the environment may have only one line."""
+    return (text if "\n" in text else text.replace("\\n", "\n")) + "\n"
+
+
+def _list_keys(home: Home, use: KeyUse, text: str) -> list[PgpKey]:
+    """Returns the OpenPGP keys of one secret.
 
     Raises GpgFault for a text without the kind of key, public or private, that its use needs.
     """
-    is_private = use.role in ("decrypt", "sign")
-    kind, export = ("private", "--export-secret-keys") if is_private else ("public", "--export")
-    if "\n" not in text:
-        text = text.replace("\\n", "\n")  # from a variable of the environment that has one line
+    kind, export = ("private", "--export-secret-keys") if use.is_private else ("public", "--export")
     # gpg cannot list a key that has ended without a trust database, which only this trust model creates.
     show = ["--no-autostart", "--trust-model=pgp", "--with-colons", "--show-keys"]
-    keys = read_listing(home.run_on_text(show, text + "\n")[1])
-    if not keys or any(key.is_private != is_private for key in keys):
+    keys = read_listing(home.run_on_text(show, text)[1])
+    if not keys or any(key.is_private != use.is_private for key in keys):
         raise GpgFault(f"{use.secret} is not a {kind} key. Put the output of gpg --armor {export} into the secret")
-    report, _ = home.run_on_text(["--import"] if is_private else ["--no-autostart", "--import"], text + "\n")
+    return keys
+
+
+def _import_keys(home: Home, use: KeyUse, secret: str) -> list[PgpKey]:
+    """Imports the OpenPGP keys of one secret into gpg's home folder, and returns them. Raises GpgFault."""
+    text = _with_line_ends(secret)
+    keys = _list_keys(home, use, text)
+    report, _ = home.run_on_text(["--import"] if use.is_private else ["--no-autostart", "--import"], text)
     if {line[-1] for line in report.lines("IMPORT_OK")} != {key.fingerprint for key in keys}:
         raise GpgFault(f"the key in {use.secret} cannot be imported: {report.error}")
     return keys

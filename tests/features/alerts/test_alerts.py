@@ -29,7 +29,7 @@ from esb.clock import VirtualClock
 from esb.errors import Rejected, StoreError, Unavailable
 from esb.features.alerts.endpoints import list_alerts
 from esb.features.alerts.watcher import AlertWatcher, group_reader
-from esb.pem import not_after
+from esb.network.pem import not_after
 from esb.testing.harness import RARE_MAINTENANCE_S, Harness, open_harness
 
 CONFIG = """

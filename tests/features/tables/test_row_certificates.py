@@ -4,6 +4,9 @@ import ssl
 from datetime import date
 from hashlib import sha256
 
+import pytest
+from esb_plugins.adapters.as2.keyring import read_keyring
+from esb_plugins.adapters.as2.peers import make_identity
 from support.as2_bus import certificate_of, key_files
 from support.partner_rows import CONFIG, FILES
 from support.table_bus import open_table_bus
@@ -66,3 +69,37 @@ async def test_a_refused_caller_is_shown_for_a_row_for_a_day_and_not_for_a_share
         assert list_refused_partners(control) == []
         tables.harness.clock.advance(REFUSAL_SHOWN_S + 1)
         assert list_refused_strangers(control) == []
+
+
+def open_change_over(folder, cells):
+    params = 'params = { second = { default = "" }, legacy = { type = "boolean", default = false } }\n'
+    text = TEXT.replace('"${certificate}"', '["${certificate}", "${second}"], legacy = "${legacy}"') + params
+    rows = f"name,template,id,host,certificate,second,legacy\nbolt,as2,BOLT,127.0.0.1:9,certificates/bolt.pem,{cells}\n"
+    files = {**FILES, **key_files(), "lookups/partners.csv": rows.encode()}
+    return open_table_bus(folder, text.replace("[bus]", '[bus]\nhttp = "127.0.0.1:2"'), files)
+
+
+@pytest.mark.parametrize(
+    ("cells", "names", "is_legacy"),
+    [
+        (",", ["BOLT"], False),
+        ("certificates/next.pem,true", ["BOLT", "NEXT"], True),
+        ("PASTED,FALSE", ["BOLT", "NEXT"], False),
+    ],
+)
+async def test_a_row_can_name_a_second_certificate_and_legacy(tmp_path, cells, names, is_legacy):
+    pasted = " ".join(certificate_of("NEXT").decode().split())
+    async with open_change_over(tmp_path, cells.replace("PASTED", pasted)) as tables:
+        config = tables.bus.config
+        for spec in (config.targets["bolt"], *config.routes["bolt"].sources):
+            keyring = read_keyring(spec.options, tables.bus.services.context(spec, "bolt"))
+            assert keyring.theirs == [make_identity(name).certificate for name in names]
+            assert keyring.is_legacy is is_legacy
+
+
+async def test_a_missing_second_certificate_is_one_error_at_its_cell(tmp_path):
+    async with open_change_over(tmp_path, "certificates/next.pem,") as tables:
+        (tmp_path / "certificates/next.pem").unlink()
+        [problem] = await open_components(tables.bus.config, tables.bus.registry, date(2027, 1, 1))
+    assert (problem.code, problem.file.endswith("partners.csv"), problem.line) == ("E121", True, 2)
+    assert problem.message.startswith('second: "certificates/next.pem" cannot be read')

@@ -145,9 +145,9 @@ def _parse_cell(text: str, parameter: TemplateParameter) -> Any:
                 raise ValueError("write a number, such as 12 or 12.5")
             return float(text) if "." in text else int(text)
         case "boolean":
-            if text not in ("true", "false"):
+            if text.lower() not in ("true", "false"):  # a spreadsheet saves them in capitals
                 raise ValueError("write true or false")
-            return text == "true"
+            return text.lower() == "true"
         case "list":
             return [item.strip() for item in text.split(",") if item.strip()]
         case _:

@@ -24,8 +24,8 @@ from support.waiting import until
 
 from esb import MaybeSent, Unavailable
 from esb.clock import VirtualClock
+from esb.network.pem import not_after
 from esb.network.server_tls import ServerTls
-from esb.pem import not_after
 
 
 @pytest.fixture(scope="module")

@@ -22,7 +22,7 @@ from esb import Tls, Unavailable
 from esb.auth import assertions
 from esb.cli.connection import _client_tls
 from esb.clock import SystemClock
-from esb.pem import not_after, read_pem
+from esb.network.pem import not_after, read_pem
 from esb.redaction import Secrets
 
 PEM = serialization.Encoding.PEM

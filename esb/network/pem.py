@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import calendar
-import codecs
 import re
 import time
 from base64 import b64decode
 from collections.abc import Sequence
 from typing import Final, NamedTuple
+
+from esb.redaction import decode_key_file
 
 _BLOCK: Final = re.compile(r"-----BEGIN ([A-Z0-9 ]+)-----((?:[^-]|-(?!----))*+)(-----END \1-----)?")
 """A block without its end is kept, so that a file which was cut off is refused by its parser."""
@@ -60,17 +61,11 @@ def read_pem(content: str | bytes) -> Pem:
 
     Line ends may be of any kind, lost as in a cell of a table, or written as `\n` as in an environment variable.
     """
-    text = decode_pem(content) if isinstance(content, bytes) else content
+    text = decode_key_file(content) if isinstance(content, bytes) else content
     text = _COMMENT.sub("", text.replace("\\r", "\r").replace("\\n", "\n"))
     blocks = [_format_block(*found) for found in _BLOCK.findall(text)]
     own = _find_own_certificate(Pem(blocks).certificates)
     return Pem(sorted(blocks, key=lambda block: block is not own))
-
-
-def decode_pem(content: bytes) -> str:
-    """Decodes a file with PEM blocks. OpenSSL writes names around them in Latin-1, and PowerShell writes UTF-16."""
-    is_utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    return content.decode("utf-16" if is_utf16 else "utf-8-sig", "replace")
 
 
 def _format_block(label: str, body: str, end: str) -> PemBlock:
