@@ -68,6 +68,7 @@ class Partner:
         self.keyring = keyring()
         self.requests = []
         self.respond = receipt
+        self.status = 200
         self._numbers = count(1)
 
     async def handle(self, request):
@@ -77,7 +78,9 @@ class Partner:
         entity = self.respond(headers, opened) if "disposition-notification-to" in headers else None
         if isinstance(entity, int):
             return web.Response(status=entity)
-        return web.Response() if entity is None else web.Response(body=entity.body, headers=entity.headers)
+        if entity is None:
+            return web.Response()
+        return web.Response(status=self.status, body=entity.body, headers=entity.headers)
 
     async def post(self, entity, **headers):
         """Sends a message to the bus. Returns the status, and the response as an entity."""

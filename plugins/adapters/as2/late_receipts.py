@@ -6,6 +6,7 @@ that a partner may choose.
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from hashlib import sha256
 
 from esb_plugins.adapters.as2.cms import HASHES
@@ -16,14 +17,25 @@ from esb_plugins.adapters.as2.options import As2Options
 from esb import Acknowledgement, Awaited, Context, one_line
 
 WRONG_MIC = "the receipt lacks the MIC of the document that was sent, so the partner may have other content"
+MAX_REFUSAL_CHARS = 500
+_REPEAT = "repeat"
+"""The wait for a repeat has this proof besides its MICs."""
 
 
-def list_awaited(options: As2Options, message_id: str, signed: Signed) -> list[Awaited]:
-    """Returns the wait for the receipt of a document, and the MICs that prove it."""
+def list_awaited(options: As2Options, message_id: str, signed: Signed, is_repeat: bool) -> list[Awaited]:
+    """Returns the wait for the receipt of a document, and the facts that prove it."""
     title = f"the AS2 message to {options.them}"
-    mics = [compute_mic(signed, digest) for digest in HASHES]
-    proofs = [Awaited(key=_key(options, message_id, mic.hex()), title=title, is_due=False) for mic in mics]
+    facts = [compute_mic(signed, digest).hex() for digest in HASHES]
+    if is_repeat:
+        facts.append(_REPEAT)
+    proofs = [Awaited(key=_key(options, message_id, fact), title=title, is_due=False) for fact in facts]
     return [Awaited(key=_key(options, message_id), title=title), *proofs]
+
+
+async def refusing_partners(context: Context) -> set[tuple[str, str]]:
+    """Returns `us` and `them` of the partners whose last late receipt to this process has refused every document."""
+    partners: set[tuple[str, str]] = await context.shared("refusing AS2 partners", lambda: nullcontext(set()))
+    return partners
 
 
 async def record_receipt(options: As2Options, mdn: Mdn, context: Context) -> bool:
@@ -33,13 +45,21 @@ async def record_receipt(options: As2Options, mdn: Mdn, context: Context) -> boo
     """
     answer_id = sha256(repr(mdn).encode()).hexdigest()[:16]
     title = f"the receipt of {options.them} for {one_line(mdn.message_id, 200)}"
-    refusal = "" if mdn.is_processed else f"the receipt says {mdn.reason}"
-    if mdn.is_processed:
-        proof = Acknowledgement(id=answer_id, key=_key(options, mdn.message_id, mdn.mic.hex()), title=title)
-        is_unknown = await context.record_acknowledgements([proof])
-        refusal = WRONG_MIC if is_unknown else ""
-    answer = Acknowledgement(id=answer_id, key=_key(options, mdn.message_id), title=title, refusal=refusal)
-    return not await context.record_acknowledgements([answer])
+
+    async def is_awaited(*facts: str, refusal: str = "") -> bool:
+        answer = Acknowledgement(id=answer_id, key=_key(options, mdn.message_id, *facts), title=title, refusal=refusal)
+        return not await context.record_acknowledgements([answer])
+
+    is_repeat = mdn.is_duplicate and await is_awaited(_REPEAT)
+    refusal = ""
+    if mdn.refuses(is_repeat=is_repeat):
+        refusal = one_line(" ".join([f"{mdn.summary}.", *mdn.text.split()]), MAX_REFUSAL_CHARS)
+    elif mdn.needs_mic and not await is_awaited(mdn.mic.hex()):
+        refusal = WRONG_MIC
+    is_known = await is_awaited(refusal=refusal)
+    if is_known and mdn.advice:
+        (await refusing_partners(context)).add((options.us, options.them))
+    return is_known
 
 
 def _key(options: As2Options, *parts: str) -> str:

@@ -25,9 +25,21 @@ NOT_PROCESSED: Final = "processed/error: unexpected-processing-error"
 REPORT_TYPE: Final = "multipart/report"
 WANTED_SIGNATURE: Final = "signed-receipt-protocol=optional, pkcs7-signature; signed-receipt-micalg=optional, sha-256"
 """With "required", a partner that cannot sign would refuse the document without saying why (RFC 4130, 7.3)."""
-MAX_REASON_CHARS: Final = 300
+MAX_VERDICT_CHARS: Final = 200
 
 _IS_PROCESSED: Final = re.compile(r"processed\s*(/\s*warning.*)?", re.IGNORECASE)
+_IS_DUPLICATE: Final = re.compile(r"\bduplicate\b(?![- ]?file)", re.IGNORECASE)
+"""A duplicate file name may be that of another document."""
+_ADVICE: Final = {
+    "authentication-failed": "Compare us and them with the partner's settings, and give it the certificate of your key",
+    "integrity-check-failed": "Give the partner the certificate of your key",
+    "decryption-failed": "Ask the partner for its current certificate",
+    "unknown-trading-|sender-equals-receiver": "Compare us and them with the partner's settings",
+    "insufficient-message-security": "Compare encrypt with the partner's settings",
+    "decompress?ion-failed": "Write compress = false",  # OpenAS2 2.10 has both spellings
+    "unsupported mic-algorithm": "Ask the partner to allow SHA-256",
+}
+"""The verdicts that concern the keys and settings, and so every document, each with its cure."""
 _WANTED_DIGESTS: Final = re.compile(r"signed-receipt-micalg\s*=[^,;]*,([^;]*)", re.IGNORECASE)
 
 
@@ -47,8 +59,37 @@ class Mdn(Struct, frozen=True):
         return _IS_PROCESSED.fullmatch(self.disposition) is not None
 
     @property
-    def reason(self) -> str:
-        return one_line(f"{self.disposition}. {self.text}".removesuffix(". "), MAX_REASON_CHARS)
+    def is_duplicate(self) -> bool:
+        return _IS_DUPLICATE.search(self.disposition) is not None
+
+    @property
+    def needs_mic(self) -> bool:
+        """Whether the MIC must match. A partner need not open a duplicate, and then has no MIC."""
+        return bool(self.mic) or not self.is_duplicate
+
+    def refuses(self, *, is_repeat: bool) -> bool:
+        """Whether the receipt is a refusal. `is_repeat`: the partner may have the document from an earlier attempt.
+
+        A duplicate after a refused attempt is no delivery, because some products remember the IDs of failures too.
+        """
+        if self.is_duplicate:
+            return not (is_repeat or (self.is_processed and self.mic))
+        return not self.is_processed
+
+    @property
+    def advice(self) -> str:
+        """The cure for a refusal that concerns every document; "" for any other receipt."""
+        if self.is_processed:
+            return ""
+        return next((cure for verdict, cure in _ADVICE.items() if re.search(verdict, self.disposition.lower())), "")
+
+    @property
+    def summary(self) -> str:
+        """The verdict of a refusal with its cure, but without the partner's words."""
+        verdict = f"the receipt says {one_line(self.disposition, MAX_VERDICT_CHARS)}"
+        if self.is_duplicate:
+            return f"{verdict}, but no earlier attempt is known to have arrived. Ask the partner if it has the document"
+        return f"{verdict}. {self.advice}".removesuffix(". ")
 
 
 def compute_mic(signed: Signed, digest: str) -> bytes:
@@ -87,7 +128,7 @@ def write_report(us: str, request: Mapping[str, str], disposition: str, text: st
         "Disposition": f"automatic-action/MDN-sent-automatically; {disposition}",
     }
     if signed is not None:
-        spelling = _choose_digest(request.get("disposition-notification-options", ""), signed.digest)
+        spelling = _choose_digest(request, signed.digest)
         mic = b64encode(compute_mic(signed, read_digest(spelling))).decode()
         fields["Received-Content-MIC"] = f"{mic}, {spelling}"
     words = Entity({"Content-Type": "text/plain; charset=us-ascii"}, text.encode("ascii", "replace") + b"\r\n")
@@ -96,13 +137,17 @@ def write_report(us: str, request: Mapping[str, str], disposition: str, text: st
     return join_parts(content_type, [words.to_bytes(), notification.to_bytes()])
 
 
-def _choose_digest(wishes: str, of_signature: str) -> str:
-    """Returns the digest for the MIC in the sender's spelling: that of its signature, unless it wants another."""
-    listed = _WANTED_DIGESTS.search(wishes)
+def _choose_digest(request: Mapping[str, str], of_signature: str) -> str:
+    """Returns the digest for the MIC in the sender's spelling. It is that of the signature (RFC 4130, 7.4.3).
+
+    OpenAS2 gets the digest that it asks for: it refuses a receipt with any other, and sends the document again.
+    """
+    listed = _WANTED_DIGESTS.search(request.get("disposition-notification-options", ""))
     spellings = [] if listed is None else [item.strip() for item in listed[1].split(",")]
+    same = [item for item in spellings if read_digest(item) == of_signature]
     known = [item for item in spellings if read_digest(item) in HASHES]
-    same = [item for item in known if read_digest(item) == of_signature]
-    return next(iter(same or known), spell_digest(of_signature))
+    is_openas2 = request.get("user-agent", "").startswith("OpenAS2")
+    return next(iter(known if is_openas2 else same), spell_digest(of_signature))
 
 
 def read_report(report: Entity) -> Mdn:

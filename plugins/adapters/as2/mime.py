@@ -8,8 +8,11 @@ from collections.abc import Mapping, Sequence
 from email import policy
 from email.message import Message
 from email.parser import HeaderParser
+from pathlib import PureWindowsPath
 from secrets import token_hex
 from typing import Final, NamedTuple
+
+from esb_plugins.adapters.mail.headers import UnreadableHeader, decode_valid_words, parameters
 
 MAX_HEAD_BYTES: Final = 65_536
 _END_OF_HEAD: Final = re.compile(rb"(?:^|\r?\n)\r?\n")
@@ -58,7 +61,13 @@ class Entity(NamedTuple):
 
     @property
     def file_name(self) -> str:
-        return self._as_email().get_filename("")
+        """The decoded name without its folders; "" if there is none, or if it is not in the charset that it names."""
+        try:
+            name = parameters(f";{self.header('content-disposition')}").get("filename")
+            name = name or parameters(self.header("content-type")).get("name", "")
+        except UnreadableHeader:
+            return ""
+        return PureWindowsPath(decode_valid_words(name)).name
 
     @property
     def transfer_encoding(self) -> str:
@@ -66,8 +75,7 @@ class Entity(NamedTuple):
 
     def _as_email(self) -> Message:
         message = Message()
-        for name in ("content-type", "content-disposition"):
-            message[name] = self.header(name)
+        message["content-type"] = self.header("content-type")
         return message
 
     def decode(self) -> bytes:
@@ -104,9 +112,23 @@ class Entity(NamedTuple):
 
 
 def parse_fields(head: bytes) -> dict[str, str]:
-    """Returns the fields of a head by their names in lower case, each value on one line."""
-    fields = HeaderParser(policy=policy.compat32).parsestr(head.decode("utf-8", "replace").lstrip("\r\n"))
+    """Returns the fields of a head by their names in lower case, each value on one line.
+
+    A head that is not UTF-8 is read as Latin-1, like that of an HTTP request.
+    """
+    try:
+        text = head.decode()
+    except UnicodeDecodeError:
+        text = head.decode("latin-1")
+    fields = HeaderParser(policy=policy.compat32).parsestr(text.lstrip("\r\n"))
     return {name.lower(): " ".join(str(value).split()) for name, value in fields.items()}
+
+
+def as_attachment(name: str) -> str:
+    """Returns the Content-Disposition for a file name. A name beyond ASCII has the form of RFC 2231."""
+    message = Message()
+    message.add_header("Content-Disposition", "attachment", filename=name)
+    return str(message["Content-Disposition"])
 
 
 def join_parts(content_type: str, parts: Sequence[bytes]) -> Entity:

@@ -12,7 +12,7 @@ from esb_plugins.adapters.http.target_options import check_options as check_http
 from msgspec import Struct
 from msgspec.structs import force_setattr
 
-from esb import OptionError, Secret, Size, UrlTemplate
+from esb import NameTemplate, OptionError, Secret, Size, UrlTemplate
 
 _AS2_NAME: Final = re.compile(r"[ -~]{1,128}")
 """RFC 4130, 6.2."""
@@ -71,9 +71,10 @@ class As2Target(As2Options, frozen=True, forbid_unknown_fields=True, kw_only=Tru
     """The options of the target `as2`.
 
     `mdn` says how the receipt comes: "sync" in the response, "async" by a request to our source, or by a request to
-    this URL.
+    this URL. `name` is the file name that the partner sees.
     """
 
+    name: NameTemplate | None = None
     compress: bool = False
     mdn: str = "sync"
 
@@ -93,6 +94,8 @@ class As2Source(As2Options, frozen=True, forbid_unknown_fields=True, kw_only=Tru
 def check_target(options: As2Target) -> None:
     """Raises OptionError for invalid options, without reading a key."""
     _check_common(options)
+    if options.name is not None and "/" in re.sub(r"\{.*\}", "", options.name):
+        raise OptionError("name", "the name of an AS2 document cannot have a folder", "write only the file name")
     if options.mdn not in ("sync", "async"):
         _check_url("mdn", options.mdn, 'write "sync", "async", or the URL at which the partner reaches your source')
 

@@ -6,7 +6,6 @@ import asyncio
 import re
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, nullcontext
-from pathlib import PureWindowsPath
 from typing import Final
 
 from aiohttp import web
@@ -28,6 +27,7 @@ from esb_plugins.adapters.http.serving.route_handler import (
     send_continue,
     start_listener,
 )
+from esb_plugins.adapters.mail.headers import decode_valid_words
 
 from esb import (
     Accept,
@@ -178,14 +178,15 @@ class As2Receiver:
             "from": them,
             "to": self._options.us,
             "message_id": message_id,
-            "name": PureWindowsPath(document.file_name).name,
-            "subject": headers.get("subject", ""),
+            "name": document.file_name,
+            "subject": decode_valid_words(headers.get("subject", "")),
             "peer": address,
         }
         media_type = document.header("content-type")
+        passed_on = {"content-type": media_type, "x-file-name": about["name"]}
         return Incoming(
             body=body,
-            headers={"content-type": media_type} if media_type else {},
+            headers={name: value for name, value in passed_on.items() if value},
             about=about,
             once=f"{them}/{message_id}",
             media_type=media_type,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from http import HTTPStatus
 from typing import Final
 
 from esb_plugins.adapters.as2 import late_receipts, layers
@@ -18,23 +19,20 @@ from esb_plugins.adapters.as2.mdn import (
     compute_mic,
     read_report,
 )
-from esb_plugins.adapters.as2.mime import Entity, Unreadable, quote_name
+from esb_plugins.adapters.as2.mime import Entity, Unreadable, as_attachment, quote_name
 from esb_plugins.adapters.as2.options import As2Target, check_target
 from esb_plugins.adapters.as2.receipt_address import find_receipt_url
 from esb_plugins.adapters.http.client import Client
 from esb_plugins.adapters.http.client_settings import read_settings
 from esb_plugins.adapters.http.connection import Response
 from esb_plugins.adapters.http.outcome import classify_response, delivery_error
+from esb_plugins.file_kit.new_names import check_name
 
 from esb import Context, Delivery, DeliveryError, MaybeSent, Receipt, Rejected, Unauthorized
 
 MAX_RECEIPT_BYTES: Final = 1_000_000
 RECEIPT_WAIT_S: Final = 3600.0
 """The time in which a late receipt must come, unless the target has `acknowledged_within`."""
-_SECURITY_ERRORS: Final = re.compile(
-    r"authentication-failed|decryption-failed|insufficient-message-security", re.IGNORECASE
-)
-"""These verdicts concern the keys and settings, and so each document."""
 
 
 class As2Sender:
@@ -58,23 +56,48 @@ class As2Sender:
             await self._keep(delivery, "message", signed, headers)
             request = await context.thread(self._build_request, signed, keyring, headers)
         if self._receipt_url:
-            awaited = await context.thread(late_receipts.list_awaited, options, message_id, signed)
-            async with context.awaiting(delivery, awaited, RECEIPT_WAIT_S):
-                response = await self._post(request, delivery, started)
-                await context.thread(_check_early_refusal, response, keyring)
-            return Receipt(note=f"{response.status}, <{message_id}> waits for its receipt")
+            return await self._send_and_await(request, delivery, signed, keyring, started)
         response = await self._post(request, delivery, started)
         receipt, mdn = await context.thread(_open_receipt, response, keyring)
-        await self._keep(delivery, "receipt", receipt.signed, {"AS2-From": quote_name(options.them)})
-        await context.thread(_check_receipt, mdn, message_id, signed)
+        await self._keep_receipt(delivery, receipt)
+        await context.thread(_check_receipt, mdn, delivery, signed)
         return Receipt(note=f"the signed receipt for <{message_id}> says {mdn.disposition}")
+
+    async def _send_and_await(
+        self, request: Entity, delivery: Delivery, signed: Signed, keyring: Keyring, started: float
+    ) -> Receipt:
+        """Sends a document, and records the wait for its late receipt. Raises DeliveryError.
+
+        A late refusal finds its delivery ended. So a partner that refuses every document is asked for the receipt in
+        the response, which lets the next deliveries wait.
+        """
+        context = self._context
+        options = self._options
+        message_id = message_id_of(delivery)
+        refusing = await late_receipts.refusing_partners(context)
+        asks_at_once = (options.us, options.them) in refusing
+        if not asks_at_once:
+            request = Entity({**request.headers, "Receipt-Delivery-Option": self._receipt_url}, request.body)
+        awaited = await context.thread(late_receipts.list_awaited, options, message_id, signed, delivery.maybe_sent)
+        async with context.awaiting(delivery, awaited, RECEIPT_WAIT_S):
+            response = await self._post(request, delivery, started)
+            early = await context.thread(_open_early_receipt, response, keyring, delivery)
+        if asks_at_once:
+            refusing.discard((options.us, options.them))
+        if early is not None:
+            receipt, mdn = early
+            with suppress(DeliveryError):  # the wait becomes overdue, but an error would send the document again
+                await self._keep_receipt(delivery, receipt)
+                await late_receipts.record_receipt(options, mdn, context)
+                return Receipt(note=f"the signed receipt for <{mdn.message_id}> says {mdn.disposition}")
+        return Receipt(note=f"{response.status}, <{message_id}> waits for its receipt")
 
     def _sign(self, delivery: Delivery, body: bytes, keyring: Keyring) -> Signed:
         """Signs the document as binary, because products differ in how they hash the line ends of a text."""
         headers = {
             "Content-Type": delivery.media_type or "application/octet-stream",
             "Content-Transfer-Encoding": "binary",
-            "Content-Disposition": f"attachment; filename={quote_name(delivery.id)}",
+            "Content-Disposition": as_attachment(_choose_name(delivery)),
         }
         document = Entity(headers, body)
         return layers.sign(layers.compress(document) if self._options.compress else document, keyring.ours[0])
@@ -90,8 +113,6 @@ class As2Sender:
             "Disposition-Notification-To": addresses["AS2-From"],
             "Disposition-Notification-Options": WANTED_SIGNATURE,
         }
-        if self._receipt_url:
-            headers["Receipt-Delivery-Option"] = self._receipt_url
         return Entity(headers, entity.body)
 
     async def _post(self, request: Entity, delivery: Delivery, started: float) -> Response:
@@ -105,10 +126,17 @@ class As2Sender:
         seconds = context.timeout * 0.95 - (context.clock.now() - started)
         response = await self._client.send("POST", url, headers, request.body, seconds=seconds, limit=MAX_RECEIPT_BYTES)
         delivery.exchange.response(response.status, response.body)
-        outcome = classify_response(response)
-        if outcome != "delivered":
-            raise delivery_error(response, outcome, context.clock.now())
-        return response
+        # A gateway may have passed the document on, so the partner may call the next attempt a duplicate.
+        outcome = "unknown" if response.status == HTTPStatus.BAD_GATEWAY else classify_response(response)
+        if outcome == "delivered":
+            return response
+        refusal = _read_unverified_refusal(response)
+        if refusal is not None and refusal.advice:
+            raise _to_error(refusal)
+        raise delivery_error(response, outcome, context.clock.now())
+
+    async def _keep_receipt(self, delivery: Delivery, receipt: Opened) -> None:
+        await self._keep(delivery, "receipt", receipt.signed, {"AS2-From": quote_name(self._options.them)})
 
     async def _keep(self, delivery: Delivery, kind: str, signed: Signed, headers: dict[str, str]) -> None:
         evidence = await self._context.thread(signed.to_evidence, headers)
@@ -125,43 +153,77 @@ def message_id_of(delivery: Delivery) -> str:
     return f"{delivery.message_id}.{rest}.{int(delivery.created)}@esb"
 
 
+def _choose_name(delivery: Delivery) -> str:
+    """Returns the file name of a document: the target's `name`, else that of the source's file, else the delivery's id.
+
+    Raises Rejected for a `name` that no file can have.
+    """
+    if "name" in delivery.values:
+        check_name(delivery.values["name"])
+        return delivery.values["name"]
+    received = delivery.headers.get("x-file-name", "")
+    with suppress(Rejected):
+        check_name(received)
+        return received
+    return delivery.id
+
+
 def _open_receipt(response: Response, keyring: Keyring) -> tuple[Opened, Mdn]:
     """Verifies and reads the receipt in a response. Raises DeliveryError."""
-    entity = Entity(response.headers, response.body)
     if not response.body.strip() or not response.is_complete:
         raise MaybeSent(f"answered {response.status} without a whole receipt", code="D803")
     try:
-        opened = layers.open_layers(entity, keyring, MAX_RECEIPT_BYTES)
+        opened = layers.open_layers(Entity(response.headers, response.body), keyring, MAX_RECEIPT_BYTES)
         return opened, read_report(opened.document)
     except Unreadable as error:
-        with suppress(Unreadable):  # a partner that does not know us cannot sign its refusal
-            unsigned = read_report(entity)
-            if not unsigned.is_processed:
-                raise _refusal(unsigned) from error
+        refusal = _read_unverified_refusal(response)
+        if refusal is not None:
+            raise _to_error(refusal) from error
         raise MaybeSent(f"the response is no verified receipt: {error}", code="D803", is_answered=True) from error
 
 
-def _check_early_refusal(response: Response, keyring: Keyring) -> None:
-    """Raises DeliveryError for a refusal in the response, after which no late receipt will come."""
-    with suppress(MaybeSent):  # the response usually has no receipt
-        _, mdn = _open_receipt(response, keyring)
-        if not mdn.is_processed:
-            raise _refusal(mdn)
+def _read_unverified_refusal(response: Response) -> Mdn | None:
+    """Returns the refusal in a response, if it has one, whoever has signed it.
+
+    A partner that does not know us cannot sign its refusal, and one with a new key signs with that key. Of such a
+    signer only a verdict on the keys and settings counts.
+    """
+    entity = Entity(response.headers, response.body)
+    is_signed = entity.media_type == "multipart/signed"
+    try:
+        parts = entity.parts() if is_signed else []
+        mdn = read_report(Entity.parse(parts[0]) if parts else entity)
+    except Unreadable:
+        return None
+    is_refusal = bool(mdn.advice) if is_signed else not (mdn.is_processed or mdn.is_duplicate)
+    return mdn if is_refusal else None
 
 
-def _check_receipt(mdn: Mdn, message_id: str, signed: Signed) -> None:
-    """Raises DeliveryError unless a verified receipt says that the partner has these bytes."""
-    if mdn.message_id != message_id:
+def _open_early_receipt(response: Response, keyring: Keyring, delivery: Delivery) -> tuple[Opened, Mdn] | None:
+    """Returns the verified receipt in a response that need not have one. Raises DeliveryError for a refusal."""
+    try:
+        receipt, mdn = _open_receipt(response, keyring)
+    except MaybeSent:
+        return None
+    if mdn.refuses(is_repeat=delivery.maybe_sent):
+        raise _to_error(mdn)
+    return (receipt, mdn) if mdn.message_id == message_id_of(delivery) else None
+
+
+def _check_receipt(mdn: Mdn, delivery: Delivery, signed: Signed) -> None:
+    """Raises DeliveryError unless a verified receipt says that the partner has this document."""
+    if mdn.message_id != message_id_of(delivery):
         raise MaybeSent("the receipt is for another message", code="D803")
-    if not mdn.is_processed:
-        raise _refusal(mdn)
-    if mdn.digest not in HASHES or mdn.mic != compute_mic(signed, mdn.digest):
+    if mdn.refuses(is_repeat=delivery.maybe_sent):
+        raise _to_error(mdn)
+    if mdn.needs_mic and (mdn.digest not in HASHES or mdn.mic != compute_mic(signed, mdn.digest)):
         raise MaybeSent(late_receipts.WRONG_MIC, code="D803", is_answered=True)
 
 
-def _refusal(mdn: Mdn) -> DeliveryError:
-    error = Unauthorized if _SECURITY_ERRORS.search(mdn.disposition) else Rejected
-    return error(f"the receipt says {mdn.disposition:.100}", evidence=mdn.text[:4096], code="D804")
+def _to_error(refusal: Mdn) -> DeliveryError:
+    """Returns the error for a refusal. One that concerns every document makes the deliveries wait."""
+    kind = Unauthorized if refusal.advice else Rejected
+    return kind(refusal.summary, evidence=refusal.text[:4096], code="D804").quoting(refusal.text, is_cause=False)
 
 
 @asynccontextmanager

@@ -94,6 +94,14 @@ def decode_words(text: str, header: str) -> str:
     return re.sub(r"[\x00-\x1f\x7f]", " ", decoded).encode(errors="replace").decode()
 
 
+def decode_valid_words(text: str) -> str:
+    """Decodes the encoded words in a value that must not refuse its message. Words in a wrong charset stay encoded."""
+    try:
+        return decode_words(text, "a value")
+    except UnreadableHeader:
+        return text
+
+
 def _decode_run(run: str, header: str) -> str:
     """Decodes a run of adjacent encoded words.
 

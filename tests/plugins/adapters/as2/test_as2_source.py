@@ -21,7 +21,7 @@ from esb.features.alerts.figures import read_certificates
 
 async def test_a_document_is_stored_with_its_names_and_its_evidence_before_the_receipt():
     async with as2_partner() as partner:
-        receipt = await partner.send(secured(), message_id="<po-1@bolt>")
+        receipt = await partner.send(secured(), message_id="<po-1@bolt>", subject="=?iso-8859-1?Q?M=F6bel_1?=")
         [message] = [row for row in await partner.stored() if row.made == "source"]
         source = (await partner.harness.bus.store.query(read_journey, message.uid)).source
         evidence = await partner.evidence(message.uid)
@@ -29,6 +29,8 @@ async def test_a_document_is_stored_with_its_names_and_its_evidence_before_the_r
     assert (receipt.message_id, receipt.disposition) == ("po-1@bolt", "processed")
     assert receipt.mic == hashlib.sha256(document().to_bytes()).digest()
     assert (source["from"], source["message_id"], source["name"]) == ("BOLT", "po-1@bolt", "po.edi")
+    assert source["subject"] == "Möbel 1"
+    assert partner.harness.targets["from_bolt"].received[0].headers["x-file-name"] == "po.edi"
     assert [name for name, _ in evidence] == ["message", "receipt"]
     assert layers.open_layers(Entity.parse(evidence[0][1]), keyring("MILL", "BOLT"), 1000).document.body == ORDER
 
@@ -43,14 +45,39 @@ async def test_a_text_whose_signature_covers_crlf_is_stored_with_its_own_line_en
     assert receipt.mic == hashlib.sha256(with_crlf(text.to_bytes())).digest()
 
 
-@pytest.mark.parametrize("spelling", ["sha256", "SHA-256", "sha1", "sha-1"])
-async def test_the_receipt_has_the_digest_in_the_spelling_of_the_sender(spelling):
-    """phax/phase2 75"""
-    wishes = f"signed-receipt-protocol=required,pkcs7-signature;signed-receipt-micalg=required,md5,{spelling}"
+async def test_the_mic_has_the_digest_of_the_signature_in_the_senders_spelling_and_for_openas2_the_requested_one():
+    """RFC 4130, 7.4.3; phax/phase2 75; phax/as2-server 28"""
     async with as2_partner() as partner:
-        _, response = await partner.post(secured(), disposition_notification_options=wishes)
-    mic = hashlib.new(spelling.lower().replace("-", ""), document().to_bytes()).digest()
-    assert b"Received-Content-MIC: %b, %b\r\n" % (b64encode(mic), spelling.encode()) in response.body
+        for product, wanted, spelling in [
+            (None, "sha256", "sha256"),
+            (None, "sha1, SHA-256", "SHA-256"),
+            (None, "sha-512", "sha-256"),
+            ("ph-OpenAS2/AS2Sender", "sha1", "sha-256"),
+            ("OpenAS2 Server v2.10.1 (AS2SenderModule)", "sha-512", "sha-512"),
+        ]:
+            wishes = f"signed-receipt-protocol=required,pkcs7-signature;signed-receipt-micalg=required,md5,{wanted}"
+            _, response = await partner.post(secured(), disposition_notification_options=wishes, user_agent=product)
+            mic = hashlib.new(spelling.lower().replace("-", ""), document().to_bytes()).digest()
+            assert b"Received-Content-MIC: %b, %b\r\n" % (b64encode(mic), spelling.encode()) in response.body
+
+
+@pytest.mark.parametrize(
+    ("header", "name"),
+    [
+        (b'Content-Disposition: attachment; filename="=?utf-8?b?TcO2YmVsLmVkaQ==?="', "Möbel.edi"),
+        (b"Content-Disposition: attachment; filename*0*=iso-8859-1''M%F6; filename*1=bel.edi", "Möbel.edi"),
+        (b"Content-Disposition: attachment; filename=Mobel.edi; filename*=utf-8''M%C3%B6bel.edi", "Möbel.edi"),
+        (b'Content-Disposition: attachment; filename="M\xc3\xb6bel.edi"', "Möbel.edi"),
+        (b'Content-Disposition: attachment; filename="M\xf6bel.edi"', "Möbel.edi"),
+        (b'Content-Type: text/plain; name="=?iso-8859-1?Q?M=F6?=\r\n =?iso-8859-1?Q?bel.edi?="', "Möbel.edi"),
+        (b'Content-Disposition: attachment; filename="=?utf-8?q?..=2Fpo.edi?="', "po.edi"),
+        (b'Content-Disposition: attachment; filename="=?none?q?M=F6bel?="', "=?none?q?M=F6bel?="),
+        (b"Content-Disposition: attachment; filename*=utf-8''M%F6bel.edi", ""),
+        (b"Content-Type: text/plain", ""),
+    ],
+)
+def test_a_file_name_is_decoded_and_has_no_folder(header, name):
+    assert Entity.parse(header + b"\r\n\r\n").file_name == name
 
 
 async def test_a_repeat_gets_processed_again_and_a_refused_message_leaves_no_id():

@@ -8,6 +8,7 @@ from functools import partial
 import pytest
 from click.testing import CliRunner
 from esb_plugins.adapters.as2 import mdn
+from msgspec.structs import replace
 from support.as2_bus import HEAD, As2Bus, key_files, partner_text
 from support.as2_partner import ORDER, as2_partner, receipt
 from support.ports import free_port
@@ -22,7 +23,7 @@ def _edited(pattern, replacement):
 
 
 def _with_sha512(request, opened):
-    return receipt({**request, "disposition-notification-options": "signed-receipt-micalg=optional, SHA-512"}, opened)
+    return receipt(request, replace(opened, signed=replace(opened.signed, digest="sha512")))
 
 
 RESPONSES = {
@@ -38,6 +39,10 @@ RESPONSES = {
     "an error": (partial(receipt, disposition=mdn.NOT_PROCESSED), "dead"),
     "a failure": (partial(receipt, disposition="failed/Failure: unsupported format"), "dead"),
     "wrong keys": (partial(receipt, disposition=mdn.NOT_AUTHENTIC, signer=""), "due"),
+    "a new key of the partner": (
+        partial(receipt, disposition="processed/error: decryption-failed", signer="NEXT"),
+        "due",
+    ),
     "another message": (_edited(rb"Message-ID: <", b"Message-ID: <x"), "due"),
     "no receipt": (lambda request, opened: None, "due"),
 }
@@ -67,6 +72,26 @@ async def test_a_lost_receipt_sends_the_same_bytes_with_the_same_id_and_keeps_on
     assert first == second
     assert other[0] != first[0]
     assert partner.requests[0][1].document.file_name == f"{uid}.bolt"
+
+
+async def test_a_document_keeps_the_name_of_its_file_unless_the_target_has_a_name():
+    async with as2_partner() as partner:
+
+        async def send(name):
+            accepted = await partner.harness.send("to_bolt", ORDER, headers={"x-file-name": name})
+            await partner.harness.settled()
+            return accepted.id
+
+        for name in ("INVOIC_17.edi", 'a;b "c".edi', "Möbel 1.edi"):
+            await send(name)
+            assert partner.requests[-1][1].document.file_name == name
+        uid = await send("../in/a.edi")
+        assert partner.requests[-1][1].document.file_name == f"{uid}.bolt"
+        named = """name = 'INVOIC_{header["x-file-name"]}.edi'"""
+        await partner.harness.apply_config(partner.text.replace('retry = "quick"', named))
+        await send("18")
+        assert partner.requests[-1][1].document.file_name == "INVOIC_18.edi"
+        assert (await partner.delivery(await send("x" * 255))).state == "dead"
 
 
 async def test_a_target_that_is_not_safe_to_repeat_parks_after_a_lost_receipt():
@@ -130,6 +155,7 @@ async def test_a_late_receipt_that_never_comes_is_overdue_and_a_refused_request_
         ("certificates/bolt.pem", "certificates/bolt.p7b", "openssl pkcs7"),
         ('key = "secret:as2"', 'key = "secrets/as2"', "the key must be a secret"),
         ('key = "secret:as2"', 'key = "secret:none"', "none"),
+        ('retry = "quick"', 'name = "in/{message.id}.edi"', "cannot have a folder"),
     ],
 )
 def test_the_check_names_a_setting_that_cannot_work(tmp_path, old, new, words):

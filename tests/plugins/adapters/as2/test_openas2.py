@@ -37,6 +37,8 @@ async def test_each_form_that_openas2_sends_arrives_unchanged_and_gets_a_receipt
         "LEGACY": ({"sign": "sha1", "encrypt": "3des", "as2_mdn_options": SHA_1}, "legacy = true"),
         "STRONG": ({"sign": "sha512", "encrypt": "aes192", "as2_mdn_options": SHA_512}, ""),
         "LATE": ({"as2_receipt_option": openas2.receipt_url}, ""),
+        "SIGNS": ({"sign": "sha512"}, ""),  # these two sign with one digest, and ask for another
+        "ASKS": ({"as2_mdn_options": SHA_512}, ""),
     }
     openas2.configure(bus.url, {name: attributes for name, (attributes, _) in forms.items()})
     bus.configure(*(partner_text(name, openas2.url, lines) for name, (_, lines) in forms.items()))
@@ -54,8 +56,10 @@ async def test_each_form_that_openas2_sends_arrives_unchanged_and_gets_a_receipt
 
 async def test_openas2_takes_each_form_of_the_target_and_the_evidence_verifies(openas2, bus):
     forms = {"USUAL": "", "PACKED": "compress = true", "PLAIN": "encrypt = false", "LATE": 'mdn = "async"'}
-    openas2.configure(bus.url, {name: {} for name in forms})
-    bus.configure(*(partner_text(name, openas2.url, lines) for name, lines in forms.items()))
+    openas2.configure(bus.url, {name: {} for name in (*forms, "STALE")})
+    texts = [partner_text(name, openas2.url, lines) for name, lines in forms.items()]
+    texts[0] = texts[0].replace("retry =", 'name = "Möbel {message.id}.edi"\nretry =')
+    bus.configure(*texts, partner_text("STALE", openas2.url, key='"secret:old"'))
     await asyncio.to_thread(openas2.start)
     async with bus.running(bus.port):
         uids = {name: await bus.send(name, MIXED_ENDS) for name in forms}
@@ -74,6 +78,14 @@ async def test_openas2_takes_each_form_of_the_target_and_the_evidence_verifies(o
             [message, receipt] = sorted((bus.folder / name).iterdir())
             assert _verified(message, bus.folder / "certificates/mill.pem").endswith(MIXED_ENDS)
             assert b"; processed" in _verified(receipt, bus.folder / "certificates/bolt.pem")
+
+        refused = await bus.send("STALE", MIXED_ENDS)
+
+        async def shows_whole_reason():
+            return "originator of the message failed." in (await typed(bus.folder, "trace", refused))[1]
+
+        await until(shows_whole_reason)
+        assert (await bus.delivery_of(refused))["state"] == "due"
         assert await bus.balanced()
 
 
