@@ -59,6 +59,8 @@ def column_of_type(declared: DeclaredType, dialect: Dialect) -> Column | None:
         sizes = [1 if declared.is_variable else CAST_LENGTH]
     if not sizes:
         return column
+    if declared.name in ("nvarchar", "nchar") and dialect.language == "T-SQL":  # an emoji counts twice
+        return replace(column, length=sizes[0], encoding="utf-16-le", max_bytes=2 * sizes[0])
     if declared.name in _WITH_LENGTH:
         return replace(column, length=sizes[0])
     if declared.name in _DECIMAL:

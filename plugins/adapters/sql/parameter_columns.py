@@ -165,7 +165,7 @@ class _Catalogue:
         if column is None or not (has_code_page(declared) and dialect.code_page):
             return column
         found = await _if_visible(self._read_code_page())
-        return replace(column, encoding=encoding_of(found[0])) if found else column
+        return replace(column, encoding=encoding_of(found[0]), max_bytes=column.length) if found else column
 
     async def _read_code_page(self) -> Sequence[object]:
         rows = await self._database.fetch(self._database.dialect.code_page, (), 1)

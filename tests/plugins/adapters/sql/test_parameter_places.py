@@ -111,6 +111,7 @@ def test_the_table_of_an_alias_and_the_key_of_the_first_statement_are_found() ->
     [
         (DeclaredType("varchar", is_variable=True), "a", "ab"),
         (DeclaredType("nvarchar"), "a" * 30, "a" * 31),
+        (DeclaredType("nchar", ("2",)), "Łó", "a\U0001f600"),
         (DeclaredType("decimal"), "2", "2.5"),
         (DeclaredType("numeric", ("9", "2")), "1.01", "1.005"),
         (DeclaredType("money"), "1.0005", "1.00005"),

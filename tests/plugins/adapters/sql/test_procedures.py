@@ -165,6 +165,7 @@ WAYS = [
     {"procedure": "dbo.book", "arguments": {"@V": "v"}},
     {"statement": "EXEC dbo.book @v = :v", "return_code": "check"},
     {"statement": "DECLARE @rc int EXECUTE @rc = [dbo].[book] :v"},
+    {"statement": "DELETE log WHERE n = 0 IF @@ROWCOUNT = 0 EXEC dbo.book :v", "return_code": "ignore"},
     {"statement": "{call dbo.book(:v)}"},
 ]
 MARCH = datetime.fromisoformat("2026-03-04T10:00:00")
