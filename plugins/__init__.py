@@ -83,5 +83,8 @@ FILE_READERS: Final = {".yaml": "formats.yaml", ".yml": "formats.yaml"}
 WSDL_READER: Final = "adapters.soap.schemas"
 """The module that reads the schemas of a WSDL for contracts."""
 
+LOOKUP_READER: Final = "adapters.sql.lookups"
+"""The module whose component `LOOKUP` reads the rows of lookups from databases."""
+
 TABLE_READERS: Final = {".xlsx": ("formats.xlsx", "xlsx"), ".xlsm": ("formats.xlsx", "xlsx")}
 """Plugins whose `read_table` reads lookups and decision tables, each with the extra that it needs."""

@@ -16,6 +16,7 @@ from esb.config.lint.remotes import escapes_egress
 from esb.config.model import Config
 from esb.config.open_ports import is_reachable, list_open_ports
 from esb.config.rules import find_rules
+from esb.config.sections.tables.lookups import list_lookup_databases
 from esb.config.specs.bus import TlsOptions
 from esb.config.specs.components import SourceSpec
 from esb.config.specs.targets import TargetSpec
@@ -95,7 +96,7 @@ def _plain_remotes(config: Config, registry: Registry) -> Iterator[str]:
 
 
 def _beyond_egress(config: Config) -> Iterator[str]:
-    for spec in filter(escapes_egress, _adapters(config)):
+    for spec in filter(escapes_egress, [*_adapters(config), *list_lookup_databases(config)]):
         yield f"only a firewall limits the adapter {spec.component.name}"
 
 

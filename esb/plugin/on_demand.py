@@ -68,6 +68,15 @@ def wsdl_reader() -> ModuleType:
     return import_module(f"esb_plugins.{import_module('esb_plugins').WSDL_READER}")
 
 
+def lookup_reader() -> Component[Any]:
+    """Returns the component that reads the rows of a lookup from a database.
+
+    When it is opened, it gives pages with the `names` of the columns and the `values` of the rows.
+    """
+    module = import_module(f"esb_plugins.{import_module('esb_plugins').LOOKUP_READER}")
+    return cast("Component[Any]", module.LOOKUP)
+
+
 def table_reader(
     suffix: str,
 ) -> Callable[[bytes, str, str, int, int | None, Collection[str]], Iterator[tuple[int, list[Any]]]] | None:

@@ -200,8 +200,9 @@ def test_an_unused_connection_is_a_warning() -> None:
 
 def test_a_lookup_takes_the_database_and_does_not_ignore_tls() -> None:
     text = f'{HEAD}lookup.l = {{ connection = "db", sql = "SELECT 1", key = "a" }}\n[connection.db]\nconnections = 2\n'
-    assert loaded(text + 'sql = "sqlite:///shop.db"').raw_values["lookup"]["l"]["url"] == "sqlite:shop.db"
-    assert "only PostgreSQL and SQLite" in errors(text + 'sql = "mariadb://esb@db/shop"')[0]
+    for url in ("sqlite:///shop.db", "mariadb://esb@db/shop"):
+        assert loaded(text + f'sql = "{url}"').raw_values["lookup"]["l"]["url"] == url
+    assert "only SQL databases" in errors(text.replace("connections = 2", 'http = "https://db"'))[0]
     text += 'sql = "postgresql://esb@db/shop"\npassword = "secret:mq"\n'
     assert loaded(text).raw_values["lookup"]["l"]["password"] == "secret:mq"
     assert fits(text)

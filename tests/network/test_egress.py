@@ -16,6 +16,7 @@ from support.dry_runs import run_command
 from support.http_peer import answer, peer
 from support.plugin_context import FakeAccept
 from support.ports import free_port
+from support.shop_database import read_rows
 from support.waiting import until
 
 from esb import ConfigError, EsbError, Script, Tls, Unavailable, check_egress
@@ -24,12 +25,11 @@ from esb.clock import SystemClock
 from esb.config.loader import load
 from esb.config.locations import write_files
 from esb.config.model import Config
-from esb.config.sections.tables.lookups import postgres_servers
 from esb.engine.routing.component_services import BusServices
 from esb.features.alerts.channels import NotSent, send_notification
 from esb.features.alerts.notification import describe_test
 from esb.features.cluster.rabbitmq.connect import Server, check_host
-from esb.features.sql_lookups.queries import LookupUnavailable, read_rows
+from esb.features.sql_lookups.queries import LookupUnavailable
 from esb.network.callers.provider import ProviderEndpoint
 from esb.network.egress import Egress, EgressRule, enforce_egress
 from esb.network.tokens import post_form
@@ -246,13 +246,12 @@ async def test_an_alert_goes_only_to_a_listed_host_and_does_not_name_it(tmp_path
         await until_connected(seen, lambda: notify(f"{ALLOWED}:{port}"))
 
 
-@pytest.mark.parametrize("url", ["u@{refused}/db", "u@{allowed},{refused}/db", "/db?host={refused}"])
-async def test_a_lookup_is_read_only_from_listed_hosts(tmp_path: Path, url: str) -> None:
+@pytest.mark.parametrize("scheme", ["postgresql", "mariadb"])
+async def test_a_lookup_is_read_only_from_listed_hosts(tmp_path: Path, scheme: str) -> None:
     async with closing_server() as (port, seen):
 
         def read(other: str) -> Awaitable[bytes]:
-            filled = url.format(allowed=f"{ALLOWED}:{port}", refused=f"{other}:{port}")
-            return asyncio.to_thread(read_rows, f"postgresql://{filled}", "SELECT 1", "password", tmp_path)
+            return asyncio.to_thread(read_rows, f"{scheme}://u@{other}:{port}/db", "SELECT 1", "password", tmp_path)
 
         with enforce_egress([ALLOWED]):
             with pytest.raises(LookupUnavailable, match="egress"):
@@ -289,11 +288,6 @@ async def test_a_directory_is_asked_only_at_a_listed_host() -> None:
             with pytest.raises(Unavailable):
                 await asyncio.to_thread(connect, ALLOWED)
             assert seen
-
-
-def test_a_database_without_a_host_fits_no_entry_and_a_local_socket_needs_none() -> None:
-    assert [server.host for server in postgres_servers("postgresql:///db")] == [""]
-    assert postgres_servers("postgresql://u@%2Frun%2Fpg/db") == []
 
 
 @pytest.mark.slow
@@ -334,15 +328,16 @@ async def test_kafka_is_not_used_when_it_names_a_broker_that_is_not_listed(tmp_p
         '[auth.a]\nldap = "ldaps://@"',
         '[notify.a]\nwebhook = "https://@/hook"',
         '[connection.a]\nhttp = "https://@"\n[target.a]\nconnection = "a"\nhttp = "PUT /a"',
-        '[connection.a]\nsql = "postgresql://@/db"\n[lookup.a]\nconnection = "a"\nsql = "SELECT 1"\nkey = "a"',
+        '[connection.a]\nsql = "postgresql://u%@/db"\n[lookup.a]\nconnection = "a"\nsql = "SELECT 1"\nkey = "a"',
         '[bus.tracing]\notlp = "https://@"',
-        '[lookup.a]\nsql = "SELECT 1"\nurl = "postgresql://@/db"\nkey = "a"',
+        '[lookup.a]\nsql = "SELECT 1"\nurl = "postgresql://u%@/db"\nkey = "a"',
+        '[lookup.a]\nsql = "SELECT 1"\nurl = "mariadb://u%@/db"\nkey = "a"',
         '[route.b]\nfrom = { memory = "b" }\nto = ["out"]\ndo = [{ read = "json_schema", registry = "https://@" }]',
     ],
 )
 def test_the_check_reports_the_hosts_of_other_sections(tmp_path: Path, section: str) -> None:
     for host in (ALLOWED, REFUSED):
-        text = f'{HEAD}[target.out]\nmemory = "out"\n{ROUTE}{section.replace("@", f"{host}:1")}'
+        text = f'{HEAD}[target.out]\nmemory = "out"\n{ROUTE}{section.replace("@", f"{host}:1").replace("%", "@")}'
         output = run_command("check", "-f", str(write_config(tmp_path, text, FILES)))[1]
         assert ("E680" in output) is (host == REFUSED), output
 

@@ -39,12 +39,11 @@ class TargetsUnreachable(EsbError):
 class LookupProbe(Struct, frozen=True):
     """The part of the bus that connects to the databases of SQL lookups.
 
-    `connect` logs in to the database of the lookup with this name. It blocks. `read_ahead` reads the lookups whose
-    query is new in this configuration. `accept` reads the lookup with this name, and uses its rows however few they
-    are.
+    `connect` logs in to the database of the lookup with this name. `read_ahead` reads the lookups whose query is new
+    in this configuration. `accept` reads the lookup with this name, and uses its rows however few they are.
     """
 
-    connect: Callable[[str], object]
+    connect: Callable[[str], Awaitable[str]]
     read_ahead: Callable[[Config], Awaitable[None]]
     accept: Callable[[str], Awaitable[None]]
 
@@ -110,8 +109,8 @@ async def probe_connection(
     if lookup:
         probe = bus.parts.find(LookupProbe)
         if probe:
-            works, text = await _attempt(partial(asyncio.to_thread, probe.connect, lookup.removeprefix("lookup.")))
-            return works, f"{'connected' if works else text} (tested with {lookup})"
+            works, text = await _attempt(partial(probe.connect, lookup.removeprefix("lookup.")))
+            return works, f"{text} (tested with {lookup})"
     paused = {source.name for source in bus.inbound.sources if source.pause_reason is not None}
     for part in parts:
         if part in healths and healths[part].state != "up" and part not in paused:

@@ -98,7 +98,7 @@ def list_links(config: Config, registry: Registry, context_of: ContextOf) -> Ite
         section = written_keys(config, place[:-1])
         if place == _BROKER:  # the command line may have replaced it
             section = {**section, "broker": config.bus.broker}
-        if remote.host:  # the driver of a lookup takes a local socket otherwise
+        if remote.host:
             yield Link(place, section, remote)
 
 
@@ -138,8 +138,6 @@ def _section_sends_login(config: Config, link: Link) -> bool:
         return config.bus.broker_password is not None or "@" in config.bus.broker
     if link.place[0] == "auth":
         return True
-    if link.place[0] == "lookup":
-        return "sslmode=" not in link.section["url"]
     return any(REFERENCE.search(str(value)) for path, value in leaves(dict(link.section)) if path[0] != "proxy")
 
 

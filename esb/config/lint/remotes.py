@@ -17,7 +17,7 @@ from esb.config.lint.trial_open import distinct_steps
 from esb.config.model import Config
 from esb.config.policies.alerts import PAGERDUTY_URL
 from esb.config.sections.option_values import leaves
-from esb.config.sections.tables.lookups import POSTGRES_PREFIXES, postgres_servers
+from esb.config.sections.tables.lookups import list_lookup_databases
 from esb.config.specs.components import ComponentSpec, Place, StepSpec
 from esb.config.toml.diagnostics import message_prefix
 from esb.errors import ConfigError, Problem
@@ -123,10 +123,10 @@ def _hash_address_settings(config: Config, spec: ComponentSpec) -> str:
 
 
 def find_unchecked_adapters(config: Config) -> Iterator[Problem]:
-    """A warning for each source and target whose connections `[bus] egress` cannot check."""
+    """A warning for each source, target and lookup whose connections `[bus] egress` cannot check."""
     if config.bus.egress is None:
         return
-    for spec in filter(escapes_egress, config.adapters):
+    for spec in filter(escapes_egress, [*config.adapters, *list_lookup_databases(config)]):
         message = f"{message_prefix(spec.place)}[bus] egress cannot check the connections of {spec.component.name}"
         problem = Problem("W681", message, "limit them by a firewall", severity="warning")
         yield config.locate((*spec.place, spec.component.name), problem)
@@ -143,8 +143,9 @@ def escapes_egress(spec: ComponentSpec) -> bool:
 
 
 def list_components(config: Config, registry: Registry) -> Iterator[ComponentSpec]:
-    """Yields all sources, targets and steps, and the formats that connect to a system."""
+    """Yields all sources, targets, SQL lookups and steps, and the formats that connect to a system."""
     yield from config.adapters
+    yield from list_lookup_databases(config)
     for _, step in distinct_steps(config):
         yield step
         if step.option("codec_options") is not None:
@@ -178,8 +179,3 @@ def list_section_remotes(config: Config) -> Iterator[tuple[Place, Remote]]:
     for name, channel in config.channels.items():
         if channel.pagerduty is not None and channel.url is None:
             yield ("notify", name, "pagerduty"), Remote.of_url(PAGERDUTY_URL)
-    for place, value in leaves(config.raw_values.get("lookup"), ("lookup",)):
-        if place[2:] == ("url",) and str(value).startswith(POSTGRES_PREFIXES):
-            with suppress(ValueError):
-                has_tls = written_keys(config, place[:2]).get("tls", False) is not False
-                yield from ((place, replace(server, is_encrypted=has_tls)) for server in postgres_servers(value))

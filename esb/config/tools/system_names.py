@@ -18,11 +18,10 @@ from msgspec.structs import replace
 from esb.config.lint.remotes import ContextOf, remotes_of
 from esb.config.model import Config
 from esb.config.sections.tables.lookups import (
-    POSTGRES_PREFIXES,
     SQLITE_PREFIX,
     LookupQuery,
-    postgres_servers,
     read_queries,
+    sqlite_path,
 )
 from esb.config.specs.components import ComponentSpec, Place
 from esb.errors import OptionError
@@ -67,7 +66,7 @@ def name_systems(config: Config, context_of: ContextOf) -> dict[Place, System]:
     """The system of each source, target and SQL lookup, by its place. Groups and parts of the bus itself have none."""
     ends = {spec.place: _read_end(spec, config, context_of) for spec in config.adapters if _leaves_bus(spec)}
     for query in read_queries(config.raw_values):
-        ends["lookup", query.name] = _read_lookup(query, config)
+        ends["lookup", query.name] = _read_lookup(query, config, context_of)
     connections = {name: _read_connection(name, config, ends) for name in config.connections}
     named = {place: connections[name].system for name, spec in config.connections.items() for place in spec.uses}
     clusters = _join_clusters(end.system for place, end in ends.items() if place not in named)
@@ -212,13 +211,10 @@ def _without_address(spec: ComponentSpec) -> _End:
     return _End(System(spec.component.name, "timer" if is_timer else "unknown", spec.component.name))
 
 
-def _read_lookup(query: LookupQuery, config: Config) -> _End:
+def _read_lookup(query: LookupQuery, config: Config, context_of: ContextOf) -> _End:
     if query.url.startswith(SQLITE_PREFIX):
-        return _at_file("sql", _absolute(config.folder / query.url.removeprefix(SQLITE_PREFIX)), config)
-    remotes: list[Remote] = []
-    if query.url.startswith(POSTGRES_PREFIXES):
-        with suppress(ValueError):  # the query reports it
-            remotes = postgres_servers(query.url)
+        return _at_file("sql", _absolute(config.folder / sqlite_path(query.url)), config)
+    remotes = remotes_of(query.database, context_of)
     return _at_servers("sql", remotes, query.url) or _at_unknown_server("sql", query.url, ("lookup", query.name))
 
 

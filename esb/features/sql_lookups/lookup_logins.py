@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
-from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
+from contextlib import ExitStack, asynccontextmanager, contextmanager
 
+from esb.config.lint.remotes import remotes_of
 from esb.config.policies.retry import AuthPolicy
-from esb.config.sections.tables.lookups import POSTGRES_PREFIXES, LookupQuery, postgres_servers
+from esb.config.sections.tables.lookups import LookupQuery
 from esb.config.tools.hot_reload_rules import locate_secrets
 from esb.engine.logins.account import Account
 from esb.engine.routing.component_services import BusServices
@@ -24,7 +25,7 @@ class LookupLogin:
         self.secret_locations = locate_secrets(services.config, query.options)
         self._make_due = make_due
         self._has_failed = False
-        self._login = services.logins.find(_find_account(query), services.secrets)
+        self._login = services.logins.find(_find_account(query, services), services.secrets)
         self.joined = ExitStack()
         self.joined.enter_context(services.logins.joined(self, self._login))
 
@@ -80,13 +81,8 @@ class LookupLogins:
                 self._uses.pop(key).joined.close()
 
 
-def _find_account(query: LookupQuery) -> Account | None:
-    url = query.options.url
-    servers = []
-    if url.startswith(POSTGRES_PREFIXES):
-        with suppress(ValueError):  # the reading reports it
-            servers = postgres_servers(url)
-    account = Account.of(url, servers, query.options)
+def _find_account(query: LookupQuery, services: BusServices) -> Account | None:
+    account = Account.of(query.options.url, remotes_of(query.database, services.context), query.options)
     return account if account.secrets else None
 
 
@@ -101,9 +97,7 @@ def _translate_refusal() -> Iterator[None]:
 
 
 def _is_refused_login(error: BaseException) -> bool:
-    """Whether an error, or one of its causes, is a refused login. Class 28 of SQLSTATE is "invalid authorization"."""
+    """Whether an error, or one of its causes, is a refused login."""
     if isinstance(error, Unauthorized):
         return error.is_about_login
-    if str(getattr(error, "sqlstate", "")).startswith("28"):
-        return True
     return error.__cause__ is not None and _is_refused_login(error.__cause__)

@@ -7,6 +7,7 @@ Read in this order:
 - `target` writes deliveries in transactions. `row_writers` binds their rows, and `columns` converts each value.
 - `parameter_places` follows the parameters of a statement, and `parameter_columns` finds the types that they meet.
 - `lists` implements the option `replace`, and `line_writer` the option `lines`.
+- `lookups` reads the rows of a `[lookup.NAME]`.
 - `statements` and `dialects` build the SQL, and `names` reads names. `pooling` and `sharing` lend the connections.
 
 Only this module, the options and their analysis are imported before a component is opened.
@@ -125,7 +126,7 @@ _ODBC_LOOPBACK: Final = re.compile(
 )
 
 
-def _calls(options: SqlSource | SqlTarget, context: Context) -> list[Remote]:
+def calls_of(options: SqlSource | SqlTarget, context: Context) -> list[Remote]:
     """Returns the remote server that the component connects to, and whether the connection is surely encrypted.
 
     Without `tls` PostgreSQL uses TLS only when the server offers it, and checks no certificate.
@@ -137,7 +138,7 @@ def _calls(options: SqlSource | SqlTarget, context: Context) -> list[Remote]:
     return [Remote(address.host, address.port, bool(options.tls), login="always")] if address.is_remote else []
 
 
-def _reach(options: SqlSource | SqlTarget) -> Reach:
+def reach_of(options: SqlSource | SqlTarget) -> Reach:
     """Returns the local files and programs that the options use: the files of SQLite, or the library of an ODBC
     driver.
     """
@@ -246,9 +247,9 @@ SOURCE: Final = Component(
     options=SqlSource,
     main="sql",
     source_fields=_source_fields,
-    reach=_reach,
+    reach=reach_of,
     locations=_source_locations,
-    calls=_calls,
+    calls=calls_of,
     open=open_source,
     trusted=True,
     check=check_source,
@@ -286,11 +287,11 @@ TARGET: Final = Component(
     pooled=True,
     options=SqlTarget,
     main="sql",
-    reach=_reach,
+    reach=reach_of,
     body_fields=_body_fields,
     takes_fields=_taken_fields,
     locations=_target_locations,
-    calls=_calls,
+    calls=calls_of,
     open=open_target,
     trusted=True,
     check=check_target,

@@ -24,7 +24,10 @@ _HINT: Final = (
     'write "postgresql://USER@HOST/NAME", "mariadb://USER@HOST/NAME" or "sqlite:///FILE". '
     'For SQL Server, Oracle and other databases, write "odbc:DSN=NAME"'
 )
-_ODBC_PASSWORD: Final = re.compile(r"(?:^|;)\s*(?:pwd|password)\s*=", re.IGNORECASE)
+_ODBC_PASSWORD: Final = re.compile(
+    r"(?:^|;)\s*(?:pwd|password)\s*=\s*(?:\{(?P<braced>(?:[^}]|\}\})*)\}|(?P<plain>[^;]*))", re.IGNORECASE
+)
+_URL_PASSWORD: Final = re.compile(r"(?P<user>//[^/:]*):(?P<password>[^/]*)(?=@)")
 
 
 class Address(Struct, frozen=True):
@@ -72,6 +75,22 @@ def parse_address(url: str) -> Address:
             raise _password_error()
         return Address(kind, rest)
     return _server_address(kind, url)
+
+
+def split_password(url: str) -> tuple[str, str | None]:
+    """Returns an address without its password, and that password. Only an address in a secret may have one."""
+    scheme, _, rest = url.partition(":")
+    if kind_of(url) == "odbc":
+        found = _ODBC_PASSWORD.search(rest)
+        if found is None:
+            return url, None
+        password = found["plain"] if found["braced"] is None else found["braced"].replace("}}", "}")
+        others = rest[: found.start()] + rest[found.end() :]
+        return f"{scheme}:{others.removeprefix(';')}", password
+    found = None if kind_of(url) == "sqlite" else _URL_PASSWORD.match(rest)
+    if found is None:
+        return url, None
+    return f"{scheme}:{found['user']}{rest[found.end() :]}", unquote(found["password"])
 
 
 def _server_address(kind: Kind, url: str) -> Address:

@@ -69,6 +69,17 @@ class SqlSource(SqlOptions, frozen=True, forbid_unknown_fields=True, kw_only=Tru
     export: dict[str, Any] | None = None
 
 
+class SqlLookup(SqlSource, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """The database and the `query` of a `[lookup.NAME]`, which is read like an export.
+
+    The bus fills in `known_password` for each reading, because the lookup may belong to a configuration that does not
+    run yet, and has other secrets.
+    """
+
+    export: dict[str, Any] | None = {}
+    known_password: str | None = None
+
+
 class SqlTarget(SqlOptions, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """The options of the target `sql`. One of `table`, `procedure` and `statement` decides how a row is written."""
 
@@ -191,7 +202,7 @@ def responds(options: SqlTarget) -> Literal["no", "yes", "once"]:
 
 def check_source(options: SqlSource) -> None:
     """Raises OptionError if the options of a source are incomplete, or contradict each other."""
-    kind = _check_database(options)
+    kind = check_database(options)
     if options.export is not None:
         _check_export(options, kind)
         return
@@ -219,7 +230,7 @@ def check_source(options: SqlSource) -> None:
 
 def check_target(options: SqlTarget) -> None:
     """Raises OptionError if the options of a target are incomplete, or contradict each other."""
-    kind = _check_database(options)
+    kind = check_database(options)
     _need_one(options, "table", "procedure", "statement")
     _need_beside(options, "upsert", "table")
     _need_beside(options, "replace", "table")
@@ -351,8 +362,8 @@ def _check_lines(options: SqlTarget) -> None:
         raise OptionError("lines", "each field of lines needs a table of its own, and a column", hint)
 
 
-def _check_database(options: SqlOptions) -> Kind:
-    """Checks the options that sources and targets share, and returns the kind of the database."""
+def check_database(options: SqlOptions) -> Kind:
+    """Checks the options that sources, targets and lookups share, and returns the kind of the database."""
     kind = parse_address(options.sql).kind
     for option in options.__struct_fields__:
         value = getattr(options, option)

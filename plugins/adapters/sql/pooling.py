@@ -147,7 +147,7 @@ class Connections:
 
     @asynccontextmanager
     async def fresh(self, *deliveries: Delivery, timer: asyncio.Timeout | None = None) -> AsyncIterator[Database]:
-        """A new connection that ends with the block, for a list or an export. It counts against the limit."""
+        """A new connection that ends with the block, for a list, an export or a lookup. It counts against the limit."""
         async with (
             self._new_pool("reserved" if self._sharing == "reserved" else "private", size=None) as pool,
             pool.borrow(*deliveries, is_long=not deliveries, timer=timer) as loan,
@@ -214,7 +214,7 @@ class Connections:
         )
 
     def _server(self) -> PoolServer:
-        """Describes the database server for the shared pool. Lookups find the pool by the same key."""
+        """Describes the database server for the shared pool."""
         options = self._options
         address = self._address
         tls = (tls_of(options), self._context.folder) if options.tls else None

@@ -127,6 +127,7 @@ ASKED = {
     "connection of a source": shared(
         f'stomp = "stomp://HOST", {LOGIN}', '[route.a]\nfrom = { connection = "c", queue = "q" }\nto = ["out"]'
     ),
+    "lookup from MariaDB": f'[lookup]\nl = {{ url = "mariadb://esb@HOST/db", {LOOKUP}$ }}\n',
     "connection of a lookup": shared('sql = "postgresql://esb@HOST/db"', f'[lookup]\nl = {{ connection = "c", {LOOKUP} }}'),
     "connection of a channel": shared(f'http = "http://HOST", {HEADERS}', '[notify.team]\nconnection = "c"'),
     "use of a connection": f'[connection.c]\nmqtt = "mqtt://HOST"\n{target(f'connection = "c", topic = "q", {LOGIN}')}',
@@ -144,7 +145,7 @@ NOT_ASKED = {
     "login of a proxy with TLS": target('http = "PUT http://HOST/", proxy = "https://proxy", proxy_login = "secret:key"'),
     "starttls": target(EXPOSES_NO_LOGIN["target smtp"] + ", starttls = false"),
     "odbc": target(f'sql = "odbc:DSN=a;Encrypt=yes", table = "t", {PASSWORD}'),
-    "sslmode": f'[lookup]\nl = {{ url = "postgresql://esb@HOST/db?sslmode=require", {LOOKUP} }}\n',
+    "odbc of a lookup": f'[lookup]\nl = {{ url = "odbc:DSN=a;Encrypt=yes", {LOOKUP} }}\n',
     "webhook": '[notify.team]\nwebhook = "http://HOST/"\n',
     "mail": f'[notify]\nteam = {{ smtp = "smtp://HOST", from = "a@example.org", {LOGIN} }}\n',
     "directory": f'[auth]\na = {{ ldap = "ldap://HOST", base = "dc=a", {LOGIN} }}\n',

@@ -92,7 +92,7 @@ def test_a_plan_names_another_database_but_no_move_to_a_connection(project: Comm
 async def test_a_bus_applies_its_rows_although_another_environment_has_read(project: CommandBus, monkeypatch) -> None:
     monkeypatch.setenv("ESB_ENV", "prod")
     async with open_bus(config_of(project, "prod"), registry()) as bus:
-        project.json("lookups", "--env", "dev")
+        await asyncio.to_thread(project.json, "lookups", "--env", "dev")
         await until(lambda: values(bus.config) == ["prod"])
 
 
@@ -100,7 +100,7 @@ async def test_a_bus_applies_its_rows_although_another_environment_has_read(proj
 @pytest.mark.parametrize("flags", [(), pytest.param(("--workers", "2"), marks=pytest.mark.soak)])
 async def test_an_apply_reads_another_database_first(project: CommandBus, flags: tuple[str, ...], monkeypatch) -> None:
     monkeypatch.setenv("DB", "unused")
-    project.json("lookups")
+    await asyncio.to_thread(project.json, "lookups")
     async with project.running_beside(*flags):
         (project.folder / "routes.toml").write_text(CONFIG.replace("dev.db", "prod.db"))
         applied = await asyncio.to_thread(project.json, "apply", "--yes")

@@ -9,10 +9,11 @@ import pytest
 from support.certificates import Authority
 from support.ports import free_port
 from support.servers.databases import PASSWORD, postgresql_server
+from support.shop_database import read_rows, refresh
 
 from esb.config.loader import load
 from esb.config.saved_results import list_database_lookups
-from esb.features.sql_lookups.queries import LookupUnavailable, fetch, read_rows
+from esb.features.sql_lookups.queries import LookupUnavailable
 from esb.message.guesses import Guess, noting_guesses
 from esb.plugin.registry import load_plugins
 
@@ -57,36 +58,49 @@ def port(authority: Authority) -> Iterator[int]:
 def test_rows_come_from_postgresql_with_the_password_by_reference(port: int, tmp_path: Path) -> None:
     (tmp_path / "routes.toml").write_text(CONFIG.format(port=port))
     registry = load_plugins()
-    [(query, lookup)] = list_database_lookups(load(tmp_path / "routes.toml", registry))
-    assert fetch(tmp_path, query, lookup, {"secret:shop": PASSWORD}.__getitem__, 1.0)
+    config = load(tmp_path / "routes.toml", registry)
+    [(_, lookup)] = list_database_lookups(config)
+    assert refresh(config, {"secret:shop": PASSWORD}.__getitem__) == [True]
     assert lookup.newest.content.decode() == (
         '"sku","price","since","sold"\n"A","","","false"\n"B","1.10","2026-03-01","true"\n'
     )
     found = load(tmp_path / "routes.toml", registry).lookups["products"]
     assert str(found.rows["B",]["price"]) == "1.10"
-    assert not fetch(tmp_path, query, lookup, {"secret:shop": PASSWORD}.__getitem__, 1.0)
+    assert refresh(config, {"secret:shop": PASSWORD}.__getitem__) == [False]
 
 
 def test_tls_checks_the_server(port: int, authority: Authority, tmp_path: Path) -> None:
     other = Authority(tmp_path).cert
     (tmp_path / "routes.toml").write_text(CONFIG.format(port=port).replace("key =", f'tls.ca = "{other.name}"\nkey ='))
-    [(query, lookup)] = list_database_lookups(load(tmp_path / "routes.toml", load_plugins()))
+    config = load(tmp_path / "routes.toml", load_plugins())
     with pytest.raises(LookupUnavailable, match="certificate"):
-        fetch(tmp_path, query, lookup, lambda _: PASSWORD, 1.0)
+        refresh(config, lambda _: PASSWORD)
     other.write_bytes(authority.cert.read_bytes())
-    assert fetch(tmp_path, query, lookup, lambda _: PASSWORD, 1.0)
+    assert refresh(config, lambda _: PASSWORD) == [True]
 
 
-def test_a_real_has_the_digits_that_the_server_shows(port: int, tmp_path: Path) -> None:
-    rows = read_rows(f"postgresql://esb@127.0.0.1:{port}/postgres", "SELECT 0.1::real AS rate", PASSWORD, tmp_path)
-    assert rows == b'"rate"\n"0.1"\n'
+def test_each_type_keeps_its_spelling(port: int, tmp_path: Path) -> None:
+    cells = {
+        "0.1::real": "0.1",
+        "1::real": "1.0",
+        "1e-5::real": "1e-05",
+        "1e-9::numeric": "0.000000001",
+        "'infinity'::date": "9999-12-31",
+        "'10:00:00.5'::time": "10:00:00.500000",
+        "'10:00+02'::timetz": "10:00:00+02:00",
+        "'2026-01-01 10:00+02'::timestamptz": "2026-01-01T08:00:00+00:00",
+        "'[1,2]'::jsonb": "[1, 2]",
+        "'A0EEBC999C0B4EF8BB6D6BB9BD380A11'::uuid": "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11",
+    }
+    rows = read_rows(f"postgresql://esb@127.0.0.1:{port}/postgres", f"SELECT {', '.join(cells)};", PASSWORD, tmp_path)
+    assert rows.decode().splitlines()[1] == ",".join(f'"{cell}"' for cell in cells.values())
 
 
 @pytest.mark.parametrize(
     ("sql", "password", "output"),
     [
         ("SELECT 1 AS one", "wrong", "password authentication failed"),
-        ("DELETE FROM product", PASSWORD, "read-only transaction"),
+        ("SELECT * FROM product FOR UPDATE", PASSWORD, "read-only transaction"),
         ("SELECT * FROM nowhere", PASSWORD, "does not exist"),
     ],
 )

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import threading
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -12,7 +11,7 @@ from typing import Any
 
 import pytest
 from support.command_bus import CommandBus
-from support.shop_database import sell
+from support.shop_database import read_rows, sell
 from support.waiting import until
 
 from esb.admin.changes.applying import begin, reload, roll_back
@@ -22,7 +21,7 @@ from esb.engine.store.config_changes import read_history
 from esb.engine.store.journal_chain import OperatorAction
 from esb.features.canary.control import start
 from esb.features.sql_lookups import lookup_refresh
-from esb.features.sql_lookups.queries import LookupUnavailable, read_rows
+from esb.features.sql_lookups.queries import LookupUnavailable
 from esb.plugin.registry import load_plugins
 
 CONFIG = """
@@ -159,18 +158,14 @@ async def test_a_database_that_hangs_delays_no_lookup_of_another_database(folder
     other = '[lookup.other]\nsql = "SELECT 1 AS n"\nurl = "sqlite:other.db"\nkey = "n"\n[lookup.products]'
     (folder / "routes.toml").write_text(CONFIG.replace("[lookup.products]", other))
     fetch = lookup_refresh.fetch
-    released = threading.Event()
 
-    def hang_for_other(folder: Path, query: Any, *more: Any, **keywords: Any) -> bool:
-        return released.wait() if query.name == "other" else fetch(folder, query, *more)
+    async def hang_for_other(query: Any, *more: Any, **keywords: Any) -> bool:
+        return await (asyncio.Event().wait() if query.name == "other" else fetch(query, *more))
 
     monkeypatch.setattr(lookup_refresh, "fetch", hang_for_other)
-    try:
-        async with running(folder) as bus:
-            await until_named(bus, "Bolt")
-            assert "lookup.other" not in bus.services.healths
-    finally:
-        released.set()
+    async with running(folder) as bus:
+        await until_named(bus, "Bolt")
+        assert "lookup.other" not in bus.services.healths
 
 
 async def test_changed_files_on_disk_stop_no_refresh_and_are_not_applied(folder: Path) -> None:

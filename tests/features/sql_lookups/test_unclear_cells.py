@@ -6,10 +6,8 @@ import json
 from pathlib import Path
 
 import pytest
-from support.shop_database import sell
+from support.shop_database import read_rows, sell
 from support.written_bodies import written
-
-from esb.features.sql_lookups.queries import read_rows
 
 TWICE = "2026-10-25 02:30:00"
 GUESSED = "2026-10-25T02:30:00+02:00"

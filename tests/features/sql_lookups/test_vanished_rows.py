@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
 import pytest
@@ -90,7 +91,7 @@ async def test_the_status_reports_vanished_rows_until_they_return_or_are_accepte
     stock(tmp_path, 10)
     refresh(configured(tmp_path))
     stock(tmp_path, 0)
-    code, output = run_command("lookups", "-f", str(tmp_path / "routes.toml"))
+    code, output = await asyncio.to_thread(run_command, "lookups", "-f", str(tmp_path / "routes.toml"))
     assert code == 1 and "esb resume lookup products" in output
     async with open_bus(configured(tmp_path), REGISTRY) as bus:
         await begin(bus)

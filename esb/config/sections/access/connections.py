@@ -18,13 +18,13 @@ from esb.config.sections.access.channel_connections import (
 from esb.config.sections.access.connection_paths import join_address, move_paths
 from esb.config.sections.files.overlay import ComponentNames
 from esb.config.sections.inherited_keys import NOT_INHERITED, KeyMerge, answer_keys, options_taking_false
-from esb.config.sections.tables.lookups import POSTGRES_PREFIXES, SQLITE_PREFIX
 from esb.config.specs.components import ConnectionSpec, Place
 from esb.config.toml import keys
 from esb.config.toml.diagnostics import Diagnostics, Expansion, message_prefix, suggest_name
 from esb.config.toml.keys import CONNECTION
 from esb.errors import OptionError
 from esb.plugin.component import Component, Kind
+from esb.plugin.on_demand import lookup_reader
 
 Values = Mapping[str, Any]
 
@@ -239,12 +239,11 @@ def _with_certificates(adapter: Component[Any], given: dict[str, Any]) -> dict[s
 
 def _for_lookup(given: Values, address: str, own: Values) -> dict[str, Any]:
     """Converts the keys of a database connection to the options of an SQL lookup. Raises OptionError."""
-    url = str(given.get(address)).replace(f"{SQLITE_PREFIX}///", SQLITE_PREFIX)
     if "url" in own:
         raise OptionError("url", "the connection gives the url", "change it there, or write connection = false")
-    if not url.startswith((SQLITE_PREFIX, *POSTGRES_PREFIXES, "secret:")):
-        raise OptionError(CONNECTION, "a lookup reads only PostgreSQL and SQLite", "name another connection")
-    return {"url": url, **{key: item for key, item in given.items() if key not in (address, "table")}}
+    if address != lookup_reader().name:
+        raise OptionError(CONNECTION, "a lookup reads only SQL databases", "name another connection")
+    return {"url": given[address], **{key: item for key, item in given.items() if key not in (address, "table")}}
 
 
 def _list_sections(merged: Values, kind: str) -> dict[str, Values]:

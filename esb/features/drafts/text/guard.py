@@ -9,7 +9,6 @@ from collections.abc import Iterator, Mapping
 from itertools import takewhile
 from pathlib import Path
 from typing import Final, Literal
-from urllib.parse import parse_qsl
 
 from msgspec import Struct
 
@@ -18,14 +17,13 @@ from esb.config.lint.named_files import CERTIFICATE_KEYS
 from esb.config.locations import library_folders
 from esb.config.sections.option_values import leaves
 from esb.config.sections.tables.csv_file import LOOKUPS_FOLDER
-from esb.config.sections.tables.lookups import POSTGRES_PREFIXES, SQLITE_PREFIX
 from esb.config.specs.components import ComponentSpec, Place
 from esb.errors import ConfigError, Problem
 from esb.features.drafts.text.outline import Outline, read_outline, section_of
 from esb.plugin.declarations.reach import Reach
+from esb.plugin.on_demand import lookup_reader
 from esb.plugin.registry import Registry
 
-_POSTGRES_FILES: Final = ("passfile", "servicefile", "sslcert", "sslkey", "sslrootcert", "sslcrl")
 _USES_SECTIONS: Final = re.compile(r"\{.*\b(var|lookup)\b", re.DOTALL)
 
 FIXED_BUS_KEYS: Final = ("drafts_allow", "plugins", "library", "data", "canary")
@@ -62,25 +60,24 @@ def list_claims(outline: Outline) -> Iterator[GuardedName]:
     lookups = section_of(outline.values, "lookup")
     for name in lookups:
         lookup = section_of(lookups, name)
-        url = str(lookup.get("url", ""))
-        file = url.removeprefix(SQLITE_PREFIX) if url.startswith(SQLITE_PREFIX) else None
-        sql = "" if url.startswith(POSTGRES_PREFIXES) else str(lookup.get("sql", ""))
+        database = _find_database_reach(str(lookup.get("url", "")), str(lookup.get("sql", "")))
         reach = Reach(
             reads=[
-                file,
+                *database.reads,
                 str(Path(LOOKUPS_FOLDER, name)) if "/" in name else None,
-                *_list_postgres_files(url),
                 *map(str, section_of(lookup, "tls").values()),
             ],
-            programs=Reach.of_sqlite(file, sql).programs,
+            programs=database.programs,
         )
         yield from _to_claims(outline, reach, "lookup", repr(lookup), ("lookup", name, "url"), start=("esb",))
 
 
-def _list_postgres_files(url: str) -> list[str]:
-    """Returns the files that a PostgreSQL URL names. The driver resolves them from the working directory."""
-    query = re.sub(r"[\t\r\n]|#.*", "", url, flags=re.DOTALL).partition("?")[2]  # as urlsplit, which may raise
-    return [str(Path(value).absolute()) for key, value in parse_qsl(query) if key in _POSTGRES_FILES]
+def _find_database_reach(url: str, sql: str) -> Reach:
+    """Returns the reach of a lookup's query. An address in a secret may name an SQLite file."""
+    if not url or url.startswith("secret:"):
+        return Reach.of_sqlite(None, sql)
+    reader = lookup_reader()
+    return (reader.reach or Reach.nothing)(reader.options(sql=url, query=sql))
 
 
 def _of_component(outline: Outline, spec: ComponentSpec) -> Iterator[GuardedName]:

@@ -459,7 +459,11 @@ class Mariadb:
 
 
 async def connect_mariadb(
-    address: Address, secret: str | None, tls: ssl.SSLContext | None, context: Context, limit_s: float | None = None
+    address: Address,
+    read_password: Callable[[], str | None],
+    tls: ssl.SSLContext | None,
+    context: Context,
+    limit_s: float | None = None,
 ) -> Mariadb:
     """Connects to MariaDB and logs in. Raises OSError, Unavailable or Unauthorized.
 
@@ -472,8 +476,7 @@ async def connect_mariadb(
         It is called again to kill the session, maybe after a change.
         """
         async with context.logging_in():
-            password = None if secret is None else context.secret(secret)
-            return await _log_in(address, password, tls, limit_s)
+            return await _log_in(address, read_password(), tls, limit_s)
 
     connection = await log_in()
     try:

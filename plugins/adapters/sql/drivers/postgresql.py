@@ -24,7 +24,7 @@ from esb_plugins.adapters.sql.dialects import POSTGRESQL
 from esb_plugins.adapters.sql.drivers.byte_limit import limit_received
 from esb_plugins.adapters.sql.drivers.error_states import raised_state
 from esb_plugins.adapters.sql.drivers.postgresql_types import COLUMNS, PARAMETERS, describe
-from esb_plugins.adapters.sql.drivers.postgresql_values import DECODERS, plain_rows
+from esb_plugins.adapters.sql.drivers.postgresql_values import Decoders, plain_rows
 from esb_plugins.adapters.sql.literals import literal, literals
 from esb_plugins.adapters.sql.names import schema_and_name
 from esb_plugins.adapters.sql.statements import PARAMETER
@@ -301,7 +301,7 @@ class Postgresql:
 
 
 async def connect_postgresql(
-    address: Address, password: str | None, tls: ssl.SSLContext | None, zone: str | None = None
+    address: Address, password: str | None, tls: ssl.SSLContext | None, zone: str | None, decoders: Decoders
 ) -> Postgresql:
     """Connects to PostgreSQL and logs in. Raises OSError, Unavailable or Unauthorized.
 
@@ -311,14 +311,14 @@ async def connect_postgresql(
     login |= {"password": password or "", "ssl": tls or ("disable" if address.host.startswith("/") else "prefer")}
     login["server_settings"] = _SETTINGS if zone is None else {**_SETTINGS, "TimeZone": zone}
     try:
-        return await _open(login, is_pooled=False)
+        return await _open(login, decoders, is_pooled=False)
     except asyncpg.PostgresError as error:
         raise _error_of(error) from error
     except (asyncpg.InterfaceError, asyncpg.InternalClientError) as error:
         raise ConnectionLost(error) from error
 
 
-async def _open(login: dict[str, Any], *, is_pooled: bool) -> Postgresql:
+async def _open(login: dict[str, Any], decoders: Decoders, *, is_pooled: bool) -> Postgresql:
     """Opens and sets up an asyncpg connection, and finds out whether it goes through a pooler.
 
     A pooler is recognised by the id of its own that it gives in place of the server's process id. The driver takes
@@ -332,8 +332,8 @@ async def _open(login: dict[str, Any], *, is_pooled: bool) -> Postgresql:
             await connection.execute("BEGIN")
         elif await connection.execute(has_other_id) == "SELECT 1":
             await connection.close()
-            return await _open(login, is_pooled=True)
-        for name, read in DECODERS.items():
+            return await _open(login, decoders, is_pooled=True)
+        for name, read in decoders.items():
             await connection.set_type_codec(name, schema="pg_catalog", encoder=str, decoder=read, format="binary")
         await connection.execute("COMMIT" if is_pooled else f"SET {_INTERVAL_STYLE}")
     except BaseException:

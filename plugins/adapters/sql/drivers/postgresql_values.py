@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 import struct
 from array import array
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from itertools import chain
@@ -157,7 +157,9 @@ def _uuid(raw: bytes) -> str:
     return f"{text[:8]}-{text[8:12]}-{text[12:16]}-{text[16:20]}-{text[20:]}"
 
 
-DECODERS: Final[dict[str, Callable[[bytes], Any]]] = {
+type Decoders = Mapping[str, Callable[[bytes], Any]]
+
+DECODERS: Final[Decoders] = {
     "date": _date,
     "timestamp": _timestamp,
     "timestamptz": lambda raw: _timestamp(raw, _EPOCH),
@@ -169,3 +171,6 @@ DECODERS: Final[dict[str, Callable[[bytes], Any]]] = {
     "jsonb": lambda raw: Raw(raw[1:]),  # the first byte is the version of the format
     "float4": _real,
 }
+LOOKUP_DECODERS: Final[Decoders] = {"float4": lambda raw: float(_real(raw))}
+"""The cells of a lookup are texts that routes compare and convert. So a real 1 is `1.0` like a double, and the date
+infinity is one of the year 9999, which is later than today."""

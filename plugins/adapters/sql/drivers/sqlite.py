@@ -30,6 +30,7 @@ WHERE own.id = whole.id AND own.`table` = head COLLATE NOCASE AND own.`from` = g
 DIALECT: Final = Dialect(
     "`",
     merges=True,
+    read_only="PRAGMA query_only = ON",
     primary_key=_PRIMARY_KEY,
     referenced=_REFERENCED,
     json_columns=f"SELECT name, {PARAMETER} FROM pragma_table_info({PARAMETER}) WHERE type LIKE '%JSON%'",
@@ -81,8 +82,9 @@ class SqliteDriver:
 
     error: type[Exception] = sqlite3.Error
 
-    def __init__(self, file: Path, *, writes: bool) -> None:
+    def __init__(self, file: Path, *, writes: bool, is_read_only: bool = False) -> None:
         self._file = file
+        self._mode = "ro" if is_read_only else "rw"
         self._begin = "BEGIN IMMEDIATE" if writes else "BEGIN"
         self._seen: os.stat_result | None = None
 
@@ -90,7 +92,7 @@ class SqliteDriver:
         if not self._file.is_file():
             raise Unavailable(f"there is no file {self._file}")
         self._seen = self._file.stat()
-        address = f"{self._file.resolve().as_uri()}?mode=rw"
+        address = f"{self._file.resolve().as_uri()}?mode={self._mode}"
         connection = sqlite3.connect(address, uri=True, timeout=LOCK_TIMEOUT_S, isolation_level=None)
         connection.text_factory = methodcaller("decode", "utf-8", "surrogateescape")
         connection.execute("PRAGMA foreign_keys = ON")
@@ -149,9 +151,9 @@ class SqliteDriver:
         return None
 
 
-async def connect_sqlite(file: Path, *, writes: bool) -> ThreadedDatabase:
+async def connect_sqlite(file: Path, *, writes: bool, is_read_only: bool) -> ThreadedDatabase:
     """Opens an existing SQLite file, or raises Unavailable. Without `writes` a transaction takes no write lock."""
-    return await ThreadedDatabase(SqliteDriver(file, writes=writes)).open()
+    return await ThreadedDatabase(SqliteDriver(file, writes=writes, is_read_only=is_read_only)).open()
 
 
 def sqlite_error(code: int, message: str) -> DeliveryError:

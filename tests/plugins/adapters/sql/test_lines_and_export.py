@@ -20,6 +20,7 @@ from support.bus_process import BusProcess
 from support.interchanges import control
 from support.servers.databases import PASSWORD, Server, mariadb_server, pgbouncer_server, postgresql_server
 from support.servers.sshd import running_sshd
+from support.shop_database import read_rows
 from support.small_configs import registry, written
 from support.sql_drivers import MARKS, ODBC_MARKS, OWN_MARKS, chosen_database
 from support.sql_targets import delivery, opened, outcomes, response
@@ -607,7 +608,7 @@ def test_a_lookup_holds_little_until_its_limit(db: Server, monkeypatch: pytest.M
     tracemalloc.start()
     try:
         with pytest.raises(lookup_queries.LookupUnavailable, match="more than 10000 rows"):
-            lookup_queries.read_rows(db.url, "SELECT * FROM t", PASSWORD if db.port else None, Path("/"))
+            read_rows(db.url, "SELECT * FROM t", PASSWORD if db.port else None, Path("/"))
         assert tracemalloc.get_traced_memory()[1] < 10_000 * 250
     finally:
         tracemalloc.stop()

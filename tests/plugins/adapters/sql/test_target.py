@@ -33,13 +33,13 @@ from support.servers.databases import (
     postgresql_server,
     sqlite_file,
 )
+from support.shop_database import read_rows
 from support.small_configs import BEGIN
 from support.sql_targets import delivery, opened, outcomes, response
 from support.waiting import until
 
 from esb import Incoming, OptionError, Receipt, Rejected, Unauthorized, Unavailable
 from esb.clock import VirtualClock
-from esb.features.sql_lookups.queries import read_rows
 from esb.testing.harness import open_harness
 
 MARKS = {
