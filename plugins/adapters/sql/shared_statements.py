@@ -56,6 +56,8 @@ class SharedStatements:
         The tables must have no logic such as triggers, and no foreign keys among them but those from lines to their
         head.
         """
+        if not self._database.dialect.table_facts:
+            return False
         tables = [self._head.table, *(table.table for table in self._tables)]
         if not self._facts:
             self._facts = {table: await self._read_facts(table) for table in tables}

@@ -76,6 +76,8 @@ def dialect_of(product: str, quote: str) -> Dialect:
     """Returns the SQL dialect for a database product behind ODBC, without the shortcuts that need its native driver."""
     family = product.partition("/")[0]  # Db2 adds its platform
     dialect = _DIALECTS.get(family) or Dialect(quote, page=dialects.ALL_ROWS)
+    if not dialect.block:  # the facts only serve to write many heads in a request
+        dialect = replace(dialect, table_facts="")
     return replace(dialect, call="{{CALL {}({})}}", lock="", merges=False, arrays=False, limited="{query}", storage="")
 
 
