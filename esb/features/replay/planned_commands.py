@@ -321,7 +321,7 @@ async def _try_stores(
     remarks = Remarks(running.names)
     async with open_watched_replanner(config, planning.registry, SystemClock()) as replanner:
         services = replanner.requests.services
-        redactor = Redactor(config).for_unread_messages()
+        redactor = Redactor(config)
         for store in find_stores(config.data_folder).values():
             with open_reader(store, seconds=600.0) as reader:
                 unstored += reader.query(count_unstored, request)

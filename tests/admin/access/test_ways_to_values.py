@@ -167,8 +167,9 @@ async def test_a_protected_key_is_in_no_page_or_log_of_a_viewer_and_only_its_who
     assert [path for _, path, _ in leaks] == []
     for shown in (caplog.text, whole, by_once, behind, explained, held["reason"], held["values"]):
         assert PROTECTED not in str(shown), shown
-    for address in (held["address"], preview["address"], printed):
+    for address in (held["address"], preview["address"]):
         assert re.fullmatch(r"name = hidden:[0-9a-f]{8}-[\w-]+\.json", *address)
+    assert re.fullmatch(r"name = hidden:[0-9a-f]{8}-\*\*\*\.json", *printed)  # this redactor has read no message
     assert explained["key"].startswith("hidden:")
     assert "cannot reach POST http://127.0.0.1:1/hidden:" in str(behind)
     assert re.fullmatch(r"hidden:[0-9a-f]{8}", visits[-1]["keys"]["insured"])
