@@ -12,7 +12,7 @@ from esb_plugins.adapters.sql.declared_types import column_of_type, has_code_pag
 from esb_plugins.adapters.sql.list_parameters import find_comparisons
 from esb_plugins.adapters.sql.options import SqlTarget
 from esb_plugins.adapters.sql.parameter_places import ArgumentPlace, ColumnPlace, Place, find_uses
-from esb_plugins.adapters.sql.statement_columns import comparisons_of, key_parameters
+from esb_plugins.adapters.sql.statement_columns import comparisons_of, key_parameters, text_parameters
 from esb_plugins.adapters.sql.statement_nodes import DeclaredType
 from esb_plugins.adapters.sql.statements import words_of
 from esb_plugins.adapters.sql.table_changes import ask_about
@@ -57,7 +57,8 @@ async def read_parameter_columns(
         elif not _is_checked_elsewhere(use.place, kind):
             unchecked.add(use.number)
     if kind in ("mariadb", "odbc"):  # PostgreSQL names the type of each parameter, and SQLite has none for times
-        first = await _compared_columns(database, sql, kind, zones) | first
+        texts = dict.fromkeys(text_parameters(sql), Column(""))
+        first = texts | await _compared_columns(database, sql, kind, zones) | first
     return ParameterColumns(first, further, unchecked)
 
 

@@ -24,6 +24,7 @@ _BEFORE_NAME: Final = ("INTO", "FROM", "ONLY", "OR", "IGNORE", "REPLACE", "ABORT
 _OR_REPLACE: Final = ["OR", "REPLACE"]
 _PART: Final = r'(?:[\w$]+|`[^`]*`|"[^"]*"|\[[^]]*])'
 _TABLE: Final = re.compile(rf"\b(?:FROM|JOIN|UPDATE)\s+({_PART}(?:\.+{_PART})*)", re.IGNORECASE)
+_AS_TEXT: Final = re.compile(r"\bLIKE\s*(?:N?'%'\s*\+\s*)?\0|\0\s*AS\s+N?(?:VAR)?CHAR", re.IGNORECASE)
 _COMPARED: Final = re.compile(
     rf"({_PART})\s*(?:[<>=!]+\s*\0|(?:NOT\s+)?(?:BETWEEN\s*\0(?:\s*AND\s*\0)?|IN\s*\([\0\s,]+))"
     rf"|\0\s*[<>=!]+\s*(?:{_PART}\.)*({_PART})",
@@ -66,6 +67,11 @@ def comparisons_of(sql: str, fold: Callable[[str], str]) -> tuple[set[str], dict
         for found in _COMPARED.finditer(sql)
         for number in range(sql.count(PARAMETER, 0, found.start()), sql.count(PARAMETER, 0, found.end()))
     }
+
+
+def text_parameters(sql: str) -> list[int]:
+    """The numbers of the parameters that a statement uses as texts: after LIKE, or in a cast to a text."""
+    return [sql.count(PARAMETER, 0, found.end()) - 1 for found in _AS_TEXT.finditer(sql)]
 
 
 def statement_key(options: SqlTarget) -> tuple[str, ...] | None:

@@ -99,6 +99,8 @@ def server(monkeypatch: pytest.MonkeyPatch) -> SqlServer:
         ("SELECT 1 FROM t WHERE posted > DATEADD(day, 1, :v)", "2026-03-04T09:00:00Z", TEN),
         ("SELECT 1 FROM t WHERE note = :v", "2026-03-04", "2026-03-04"),
         ("SELECT 1 FROM t WHERE note = :v", "2026-03-04T09:00:00Z", "2026-03-04T09:00:00Z"),
+        ("SELECT 1 FROM t WHERE note LIKE :v + '%'", "2026-03-04", "2026-03-04"),
+        ("SELECT 1 FROM t WHERE LEFT(note, 16) = CAST(:v AS nvarchar(30))", "2026-03-04 10:00", "2026-03-04 10:00"),
         ("INSERT INTO t (note) VALUES (:v)", "2026-03-04 10:00", "2026-03-04 10:00"),
     ],
 )
