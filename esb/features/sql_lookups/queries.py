@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from datetime import date, datetime, time
@@ -28,6 +29,8 @@ from esb.redaction import shown
 MAX_ROWS: Final = 1_000_000
 """The rows of a lookup are all kept in memory."""
 PAGE_ROWS: Final = 2000
+_NO_TEXT: Final = re.compile("[\\0\\ud800-\\udfff]")
+"""The driver of SQLite gives a surrogate for each byte that is not UTF-8."""
 
 
 class LookupUnavailable(EsbError):
@@ -90,7 +93,7 @@ def _translate_errors(query: LookupQuery, options: Any) -> Iterator[None]:
         raise LookupUnavailable(f"the query failed: {error}") from error
     except OptionError as error:
         raise LookupUnavailable(with_hint(error.problems[0].message, error.problems[0].hint)) from error
-    except UnicodeError as error:
+    except UnicodeError as error:  # of an ODBC driver
         raise LookupUnavailable("a string of the result is not valid Unicode. Correct it in the database") from error
     except ImportError as error:
         needs_with = query.database.component.needs_with
@@ -104,12 +107,16 @@ def _add_rows(lines: list[str], columns: Sequence[str], rows: Iterable[Sequence[
         if len(lines) >= MAX_ROWS:
             raise LookupUnavailable(f"the query returns more than {MAX_ROWS} rows")
         cells = list(map(_format_cell, row))
-        line = "\0".join(cells)
-        if line.count("\0") >= max(len(cells), 1):
-            column = next(column for column, cell in zip(columns, cells, strict=True) if "\0" in cell)
-            place = f"{column} of the row with {columns[0]} {shown(row[0], columns[0])}"
-            raise LookupUnavailable(f"{place} has a NUL character. Correct it, or remove it in the query")
-        lines.append(line)
+        if _NO_TEXT.search("".join(cells)):
+            raise LookupUnavailable(_describe_no_text(columns, cells))
+        lines.append("\0".join(cells))
+
+
+def _describe_no_text(columns: Sequence[str], cells: Sequence[str]) -> str:
+    column, cell = next(pair for pair in zip(columns, cells, strict=True) if _NO_TEXT.search(pair[1]))
+    key = shown(cells[0].encode(errors="replace").decode(), columns[0])
+    fault = "a NUL character" if "\0" in cell else "bytes that are not UTF-8"
+    return f"{column} of the row with {columns[0]} {key} has {fault}. Correct the value, or change it in the query"
 
 
 def _write_sorted(columns: Sequence[str], lines: Iterable[str]) -> bytes:

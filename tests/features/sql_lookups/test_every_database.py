@@ -13,6 +13,7 @@ from esb_plugins.adapters.sql import lookups
 from esb_plugins.adapters.sql.address import split_password
 from esb_plugins.adapters.sql.drivers.connecting import odbc_mode_of
 from esb_plugins.adapters.sql.options import SqlLookup
+from support.dry_runs import run_command
 from support.fault_proxy import Proxy
 from support.servers.databases import PASSWORD, Server, mariadb_server, postgresql_server
 from support.shop_database import read_rows, refresh, sell
@@ -213,6 +214,13 @@ def test_a_missing_driver_is_named_by_the_check_and_by_the_reading(tmp_path: Pat
     assert ["asyncmy" in problem.hint for problem in problems if problem.code == "E204"] == [True]
     with pytest.raises(LookupUnavailable, match="asyncmy"):
         read_rows(url, "SELECT 1", None, tmp_path)
+
+
+@pytest.mark.parametrize("db", [pytest.param("sqlite+odbc", marks=ODBC_MARKS["sqlite+odbc"])], indirect=True)
+def test_the_check_says_that_egress_cannot_see_an_odbc_driver(db: Server, tmp_path: Path) -> None:
+    file = write_config(tmp_path, f'{QUERY}url = "{db.url}"\n[bus]\negress = ["127.0.0.1"]')
+    assert run_command("lookups", "-f", str(file))[0] == 0
+    assert 'W681 lookup "products"' in run_command("check", "-f", str(file))[1]
 
 
 def test_a_lookup_through_odbc_takes_no_locks() -> None:
