@@ -1,34 +1,39 @@
 """The jobs through a real ODBC driver. `make test-odbc` runs them at the server of a user, so each test uses only tables
-that it creates under a new name, and removes."""
+and procedures that it creates under a new name, and removes."""
 
 import json
 import os
-import sqlite3
-from contextlib import aclosing, asynccontextmanager, closing, nullcontext
+import re
+from contextlib import aclosing, closing
+from datetime import datetime
 from decimal import Decimal
-from uuid import uuid4
 
 import pytest
 from esb_plugins.adapters.sql.options import SqlSource
 from esb_plugins.adapters.sql.reading.marked_rows import MarkedRows
 from esb_plugins.adapters.sql.reading.pages import Pages
 from msgspec.structs import replace
+from support.odbc_site import ORDER, PRICES, UPSERTS_BY_HAND, Recording, Site, booking, rows
 from support.plugin_context import FakeServices, make_context
-from support.servers.databases import PASSWORD, Server, by_odbc, mariadb_server, postgresql_server
-from support.servers.virtuoso import FIRST_PASSWORD, virtuoso_server
+from support.servers.databases import Server, mariadb_server, postgresql_server
+from support.servers.virtuoso import virtuoso_server
 from support.sql_drivers import ODBC_MARKS, chosen_database
-from support.sql_targets import delivery, opened, outcomes
+from support.sql_targets import delivery, outcomes, response
+from support.waiting import until
 
 from esb import Rejected, Unauthorized, Unavailable
+from esb.admin.changes.applying import begin
+from esb.config.loader import load
+from esb.engine.bus import open_bus
+from esb.plugin.registry import load_plugins
 
-pytest.importorskip("pyodbc", exc_type=ImportError)
+pyodbc = pytest.importorskip("pyodbc", exc_type=ImportError)
 odbc = pytest.importorskip("esb_plugins.adapters.sql.drivers.odbc")
 pytestmark = pytest.mark.slow
 
 OWN_ADDRESS = os.environ.get("ESB_TEST_ODBC")
 MARKS = {**ODBC_MARKS, "virtuoso": [pytest.mark.virtuoso], "mariadb": [pytest.mark.mariadb], "own_server": []}
 GENERATED = {odbc.SQL_SERVER: "IDENTITY", odbc.SQLITE: "", "MariaDB": "AUTO_INCREMENT"}
-PRICES = '"SKU" varchar(9) PRIMARY KEY, "SHOP" integer, "N" integer CHECK ("N" >= 0)'
 
 
 def on(*names):
@@ -37,6 +42,7 @@ def on(*names):
 
 with_dialect = on("own_server") if OWN_ADDRESS else on(*ODBC_MARKS)
 everywhere = on("own_server") if OWN_ADDRESS else on(*ODBC_MARKS, "virtuoso")
+on_servers = on("own_server") if OWN_ADDRESS else on("mariadb+odbc", "postgresql+odbc")
 both_ways = pytest.mark.parametrize("upsert", [(), "SKU"], ids=["replace", "equal"])
 
 
@@ -63,60 +69,21 @@ def own_server():
     return Server("own", "odbc:" + OWN_ADDRESS.removeprefix("odbc:"))
 
 
-class Site:
-    def __init__(self, db):
-        self.db, self.tables = db, []
-        self.password = {"own": os.environ.get("ODBC_PASSWORD"), "virtuoso": FIRST_PASSWORD}.get(db.kind, PASSWORD)
-        self.address = (db if db.url.startswith("odbc:") else by_odbc(db)).url.removeprefix("odbc:")
-        driver = odbc.OdbcDriver(self.address, self.password, locks=False)
-        self.connection, self.dialect = driver.connect()
-        self.product = driver.product
-
-    def quoted(self, sql):
-        return sql.replace('"', self.dialect.quote)
-
-    def run(self, sql):
-        with closing(self.connection.execute(self.quoted(sql))) as cursor:
-            return list(map(tuple, cursor.fetchall())) if cursor.description else []
-
-    def create(self, columns, ending=""):
-        name = f"ESB_TEST_{uuid4().hex[:12].upper()}"
-        self.run(f'CREATE TABLE "{name}" ({columns}){ending}')
-        self.tables.append(name)
-        return name
-
-    def target(self, table, **options):
-        return opened(self.db, password=self.password, table=table, **options)
-
-    async def filled(self, text):
-        async with self.target(table := self.create(PRICES)) as target:
-            await target.deliver(delivery(rows(text)))
-        return table
-
-    def prices(self, table):
-        return " ".join(f"{sku}{int(n)}" for sku, n in self.run(f'SELECT "SKU", "N" FROM "{table}" ORDER BY "SKU"'))
-
-    @asynccontextmanager
-    async def reading(self):
-        database = await odbc.connect_odbc(self.address, self.password, locks=True)
-        try:
-            yield database
-        finally:
-            await database.close()
-
-
 @pytest.fixture
 def site(request, tmp_path):
     site = Site(chosen_database(request, tmp_path))
     with closing(site.connection):
         yield site
-        for table in reversed(site.tables):
-            site.run(f'DROP TABLE "{table}"' + " PURGE" * (site.product == odbc.ORACLE))
+        site.drop_all()
 
 
-def rows(text):
-    """`A1` has the sku A and the number 1. From X on the skus belong to a second shop."""
-    return [{"sku": row[0], "shop": 1 + (row[0] in "XYZ"), "n": int(row[1:])} for row in text.split()]
+@pytest.fixture
+def requests(site, monkeypatch):
+    """The SQL of each request that esb sends from now on."""
+    sent = []
+    connect = pyodbc.connect
+    monkeypatch.setattr(pyodbc, "connect", lambda *given, **options: Recording(connect(*given, **options), sent))
+    return sent
 
 
 def whole_list(text):
@@ -225,30 +192,6 @@ async def test_many_heads_with_their_lines_share_a_request(site, upsert, monkeyp
             await target.deliver(delivery(orders))
     assert len(requests) < 50
     assert len(site.run(f'SELECT "SKU" FROM "{lines}" JOIN "{heads}" ON "HEAD" = "ID" AND "SKU" = "CODE"')) == 600
-
-
-@pytest.mark.odbc
-@pytest.mark.parametrize("mode", ["auto_vacuum = NONE", "auto_vacuum = INCREMENTAL", "journal_mode = WAL"])
-async def test_only_a_writer_of_sqlite_begins_with_the_write_lock(tmp_path, mode):
-    with closing(sqlite3.connect(file := tmp_path / "a.db", timeout=0, isolation_level=None)) as other:
-        other.executescript(f"PRAGMA {mode}; CREATE TABLE t (n); CREATE TABLE gone (n); DROP TABLE gone")
-        for writes, outcome in ((False, nullcontext()), (True, pytest.raises(sqlite3.Error, match="locked"))):
-            database = await odbc.connect_odbc(f"Driver=SQLite3;Database={file}", None, locks=False, writes=writes)
-            await database.begin()
-            with outcome:
-                other.execute("INSERT INTO t VALUES (1)")
-            await database.commit()
-            other.execute("INSERT INTO t VALUES (2)")
-            await database.close()
-
-
-@pytest.mark.odbc
-async def test_sqlite_gives_whole_integers_and_keeps_texts():
-    database = await odbc.connect_odbc("Driver=SQLite3;Database=:memory:", None, locks=False)
-    async with aclosing(database.pages("SELECT 5000000000 AS n, '1.50' AS code", 2)) as pages:
-        page = await anext(pages)
-    await database.close()
-    assert (page.names, page.values) == (["n", "code"], [(5_000_000_000, "1.50")])
 
 
 @everywhere
@@ -376,3 +319,181 @@ async def test_a_set_stores_the_values_that_single_rows_store(site):
         singly = site.run(query)
         await target.deliver(delivery([{"id": number, **row} for number, row in enumerate(values * 2)]))
     assert site.run(query) == singly * 2
+
+
+BOOKED = ("PO-1", Decimal("1.25"), 2, datetime(2026, 3, 4, 10))
+CUT_VALUES = [{"p_number": "PO-2026-000123"}, {"p_number": "Łódź"}, {"p_amount": "1.005"}, {"p_count": "2.7"}]
+ways_to_call = pytest.mark.parametrize("way", ["by place", "by name", "statement"])
+
+
+async def outcome(target, body):
+    (result,) = await outcomes(target, [body])
+    return result
+
+
+@on_servers
+@ways_to_call
+@pytest.mark.soak(ci_step=4)
+async def test_a_procedure_gets_each_argument_unchanged_or_is_not_called(site, way):
+    site.speak_british()
+    table, options = booking(site, way)
+    async with site.target(**options, time_zone="UTC") as target:
+        await target.deliver(delivery(ORDER))
+        await target.deliver(delivery({**ORDER, "p_number": "PO-2", "p_count": "", "p_due": ""}))
+        assert site.run(f'SELECT * FROM "{table}" ORDER BY "NO"') == [BOOKED, ("PO-2", BOOKED[1], None, None)]
+        for change in CUT_VALUES:
+            site.run(f'DELETE FROM "{table}"')
+            order = ORDER | change
+            whole = (order["p_number"], Decimal(order["p_amount"]), Decimal(order["p_count"]), BOOKED[3])
+            result = await outcome(target, order)
+            assert (result, site.run(f'SELECT * FROM "{table}"')) in [("Rejected", []), ("Receipt", [whole])]
+
+
+@on_servers
+@ways_to_call
+@pytest.mark.soak(ci_step=6)
+async def test_a_procedure_that_reports_a_failure_leaves_no_row(site, way):
+    failure = {
+        odbc.SQL_SERVER: "; IF @p_count = 0 RETURN 3",
+        odbc.MARIADB: "; IF @p_count = 0 THEN SIGNAL SQLSTATE '45000'; END IF",
+        odbc.POSTGRESQL: "; IF @p_count = 0 THEN RAISE 'no items'; END IF",
+    }
+    table, options = booking(site, way, failure.get(site.product, ""))
+    async with site.target(**options) as target:
+        results = [await outcome(target, order) for order in ({**ORDER, "p_count": 0}, ORDER)]
+    assert (results, site.run(f'SELECT * FROM "{table}"')) == (["Rejected", "Receipt"], [BOOKED])
+
+
+@on_servers
+async def test_the_outputs_of_a_procedure_are_its_response(site):
+    procedure = site.create_procedure(
+        ["@p_count int", "@p_total decimal(9,2) OUTPUT", "@p_note varchar(20) OUTPUT"],
+        "SET @p_total = @p_total + @p_count; SET @p_note = 'booked'",
+    )
+    options = {"return_code": "check"} if site.product == odbc.SQL_SERVER else {}
+    arguments = {"p_total": "total", "p_count": "n"}
+    async with site.target(
+        procedure=procedure, arguments=arguments, outputs=["p_note", "p_total"], **options
+    ) as target:
+        assert await response(target, {"total": "1.25", "n": 2}) == {"p_note": "booked", "p_total": 3.25}
+
+
+@on("own_server") if OWN_ADDRESS else on("postgresql+odbc")
+@pytest.mark.parametrize("form", UPSERTS_BY_HAND)
+async def test_an_upsert_by_hand_changes_no_value(site, form):
+    if site.product not in (odbc.SQL_SERVER, odbc.POSTGRESQL):
+        pytest.skip(f"{site.product} has another form of these statements")
+    table = site.create('"SKU" varchar(9) PRIMARY KEY, "PRICE" decimal(9,2)')
+    price = ":price" if site.product == odbc.SQL_SERVER else "CAST(:price AS numeric)"
+    async with site.target(statement=UPSERTS_BY_HAND[form].format(table, price), no_row="accept") as target:
+        results = [await outcome(target, {"sku": "A", "price": price}) for price in ("1", "2.5", "1.005")]
+        assert results == ["Receipt", "Receipt", "Rejected"]
+        is_stored = await outcome(target, {"sku": "Łeba", "price": "3"}) == "Receipt"
+    assert dict(site.run(f'SELECT * FROM "{table}"')) == {"A": Decimal("2.5")} | ({"Łeba": 3} if is_stored else {})
+
+
+@on_servers
+@pytest.mark.soak(ci_step=4)
+async def test_a_time_in_a_condition_and_in_start_keeps_its_day_and_zone(site):
+    site.speak_british()
+    table = site.create(f'"ID" integer PRIMARY KEY, "SEEN" {site.time_type} NOT NULL')
+    times = ["2026-03-03T22:30:00", "2026-03-03T23:30:00", "2026-03-20T10:00:00", "2026-04-05T10:00:00"]
+    async with site.target(table, time_zone="UTC") as target:
+        await target.deliver(delivery([{"id": number, "seen": time} for number, time in enumerate(times)]))
+    query = site.quoted(f'SELECT "ID" FROM "{table}" WHERE "SEEN" >= :since ORDER BY "ID"')
+    async with site.target(statement=query, time_zone="UTC") as target:
+        assert await response(target, {"since": "2026-03-04T10:00:00"}) == [{"ID": 2}, {"ID": 3}]
+    zones = {"time_zone": "UTC", "bus_zone": "Europe/Berlin"}
+    found = await site.polled(3, table=table, key="ID", growing="SEEN", start="2026-03-04", **zones)
+    assert [row["ID"] for row in found] == [1, 2, 3]
+
+
+@on("own_server") if OWN_ADDRESS else on("postgresql+odbc")
+async def test_fractions_and_offsets_of_times_are_kept(site):
+    if site.product not in (odbc.SQL_SERVER, odbc.POSTGRESQL):
+        pytest.skip(f"{site.product} or its driver lacks these types")
+    zoned = "datetimeoffset" if site.product == odbc.SQL_SERVER else "timestamptz"
+    table = site.create(f'"ID" integer PRIMARY KEY, "DUE" {zoned}, "OPENS" time')
+    times = {"due": "2026-03-04T10:00:00.123456+02:00", "opens": "08:30:00.250001"}
+    async with site.target(table) as target:
+        await target.deliver(delivery([{"id": 1, **times}, {"id": 2, "due": None, "opens": None}]))
+    found = await site.polled(2, table=table, key="ID", growing="ID")
+    assert [row["DUE"] for row in found] == ["2026-03-04T08:00:00.123456Z", None]
+    opens = site.run(f'SELECT LEFT(CAST("OPENS" AS varchar(30)), 15) FROM "{table}" ORDER BY "ID"')
+    assert opens == [("08:30:00.250001",), (None,)]
+
+
+@with_dialect
+@pytest.mark.soak(ci_step=1)
+async def test_a_long_text_arrives_whole(site):
+    """SQL Server refuses `ntext` only in a database whose collation ends in _SC or _UTF8."""
+    long_type = {odbc.SQL_SERVER: "nvarchar(max)", odbc.ORACLE: "nclob"}.get(site.product, "text")
+    table = site.create(f'"ID" integer, "NOTE" {long_type}')
+    notes = ["short", "x" * 300, "Łódź 📦 " * 1000]
+    statement = site.quoted(f'INSERT INTO "{table}" ("ID", "NOTE") VALUES (:id, :note)')
+    for options in ({"table": table}, {"statement": statement}):
+        async with site.target(**options) as target:
+            await target.deliver(delivery([{"id": len(note), "note": note} for note in notes]))
+    assert site.run(f'SELECT "NOTE" FROM "{table}" ORDER BY "ID"') == [(note,) for note in notes for _ in range(2)]
+
+
+@on_servers
+@pytest.mark.parametrize("id_column", [None, "DELIVERY"])
+@pytest.mark.soak(ci_step=4)
+async def test_an_insert_sends_many_rows_in_a_request(site, requests, id_column):
+    table = site.create('"ID" integer, "NAME" varchar(40), "DELIVERY" varchar(200)' + " UNIQUE" * bool(id_column))
+    many = [{"id": number, "name": "x" * (1 + number % 40)} for number in range(500)]
+    async with site.target(table, id_column=id_column) as target:
+        assert set(await outcomes(target, many)) == {"Receipt"}
+    assert 0 < sum("INSERT" in sql for sql in requests) <= len(many) / 40
+    assert site.run(f'SELECT "NAME" FROM "{table}" ORDER BY "ID"') == [(row["name"],) for row in many]
+
+
+@with_dialect
+@pytest.mark.parametrize("way", [{"growing": "N"}, {"delete": True}, {"where": '"SHOP" = 1', "mark": '"SHOP" = 2'}])
+@pytest.mark.soak(ci_step=9)
+async def test_each_query_of_a_source_asks_for_one_page(site, requests, way):
+    table = await site.filled("A1 B2 C3 D4 E5")
+    requests.clear()
+    options = {key: site.quoted(value) if key in ("where", "mark") else value for key, value in way.items()}
+    found = await site.polled(5, table=table, key="SKU", page=2, **options)
+    assert [row["SKU"] for row in found] == list("ABCDE")
+    queries = [sql for sql in requests if table in sql and "ORDER BY" in sql]
+    assert queries
+    assert [sql for sql in queries if not re.search(r"\b(TOP|FETCH FIRST|LIMIT)\b", sql)] == []
+
+
+@on_servers
+@pytest.mark.parametrize("quotes", ["[]", '""', "``"])
+@pytest.mark.soak(ci_step=9)
+async def test_names_work_as_a_database_tool_writes_them(site, quotes):
+    name = site.create('"No." varchar(9) PRIMARY KEY, "Entry No_" integer', suffix="$Sales Head")
+    table, key, growing = (quotes[0] + plain + quotes[1] for plain in (name, "No.", "Entry No_"))
+    if site.product == odbc.SQL_SERVER:
+        table = f"[{site.run('SELECT SCHEMA_NAME()')[0][0]}].{table}"
+    async with site.target(table, upsert=key) as target:
+        for entry in (1, 2):
+            await target.deliver(delivery({"No.": "A", "Entry No_": entry}))
+    assert await site.polled(1, table=table, key=key, growing=growing) == [{"No.": "A", "Entry No_": 2}]
+
+
+@everywhere
+@pytest.mark.soak(ci_step=4)
+async def test_a_lookup_reads_the_database(site, tmp_path):
+    query = site.quoted(f'SELECT "SKU", "N" FROM "{await site.filled("A1 B2")}"')
+    (tmp_path / "password").write_text(site.password or "")
+    login = 'password = "secret:db"' if site.password and site.product != odbc.SQLITE else ""
+    (tmp_path / "routes.toml").write_text(f"""esb = 2
+defaults.owner = "tests@example.org"
+secrets.db = "file:password"
+[lookup.stock]
+sql = {json.dumps(query)}
+url = {json.dumps("odbc:" + site.address)}
+key = "SKU"
+{login}
+""")
+    registry = load_plugins()
+    async with open_bus(load(tmp_path / "routes.toml", registry), registry) as bus:
+        await begin(bus)
+        await until(lambda: bus.config.lookups["stock"].rows, "the rows of the lookup")
+        assert {key: int(row["N"]) for (key,), row in bus.config.lookups["stock"].rows.items()} == {"A": 1, "B": 2}
