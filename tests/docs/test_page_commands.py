@@ -45,6 +45,7 @@ NOT_RUN = {
 }
 """What is not typed here, and why."""
 ELSEWHERE = {
+    "docs/tasks/sql-server.md": "tests/docs/test_sql_server_page.py",
     "docs/tasks/standby.md": "tests/deploy/test_standby_files.py",
     "docs/tasks/record-traffic.md": "tests/testing/test_recordings.py",
     "docs/tasks/write-a-broker-adapter.md": "tests/docs/test_redis_streams.py",
