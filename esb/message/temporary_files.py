@@ -7,6 +7,7 @@ could not tell the dead from the living, because containers that share a volume 
 
 from __future__ import annotations
 
+import ctypes
 import fcntl
 import os
 import shutil
@@ -16,7 +17,7 @@ import threading
 import weakref
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import IO, Final
 
 from esb.errors import NoTemporaryFolder
 
@@ -25,6 +26,7 @@ LOCK_NAME: Final = "lock"
 SHORT_PARENT: Final = Path("/tmp")
 MAX_PARENT_BYTES: Final = 60
 """The longest TMPDIR that leaves room for a socket, whose path has at most 107 bytes."""
+_MFD_CLOEXEC: Final = 1
 
 
 class _LockedFolder:
@@ -70,6 +72,15 @@ def temporary_folder(*, for_socket: bool = False) -> Path:
             return _FOLDERS[parent].path
     except OSError as error:
         raise NoTemporaryFolder(f"{parent}: {error.strerror}") from error
+
+
+def memory_file() -> IO[bytes]:
+    """Opens a file that is only in memory, for a key that a program or library takes only as a file. Raises OSError."""
+    # Portable builds of Python, such as conda-forge's, lack `os.memfd_create`.
+    descriptor = ctypes.CDLL(None, use_errno=True).memfd_create(b"esb", _MFD_CLOEXEC)
+    if descriptor < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return os.fdopen(descriptor, "w+b")
 
 
 def remove_abandoned_folders() -> None:

@@ -2,17 +2,13 @@
 
 from __future__ import annotations
 
-import ctypes
-import os
 import ssl
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Final
 
+from esb.message.temporary_files import memory_file
 from esb.network.pem import read_pem
-
-_MFD_CLOEXEC: Final = 1
 
 
 def load_identity(context: ssl.SSLContext, cert: Path, key: Path | None) -> None:
@@ -23,15 +19,8 @@ def load_identity(context: ssl.SSLContext, cert: Path, key: Path | None) -> None
 
 @contextmanager
 def strict_copy(file: Path) -> Iterator[str]:
-    """Yields the path of a copy with only the blocks of a file. `ssl` takes a key only by a path.
-
-    The copy is only in memory. Portable builds of Python, such as conda-forge's, lack `os.memfd_create`.
-    """
-    text = read_pem(file.read_bytes()).text
-    descriptor = ctypes.CDLL(None, use_errno=True).memfd_create(b"esb-pem", _MFD_CLOEXEC)
-    if descriptor < 0:
-        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-    with os.fdopen(descriptor, "wb") as copy:
-        copy.write(text.encode())
+    """Yields the path of a copy in memory with only the blocks of a file. `ssl` takes a key only by a path."""
+    with memory_file() as copy:
+        copy.write(read_pem(file.read_bytes()).text.encode())
         copy.flush()
-        yield f"/proc/self/fd/{descriptor}"
+        yield f"/proc/self/fd/{copy.fileno()}"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ctypes
 import os
 import shutil
 import subprocess
@@ -16,7 +15,7 @@ from typing import IO, Final
 
 from msgspec import Struct
 
-from esb import ProcessClock, one_line, temporary_folder
+from esb import ProcessClock, memory_file, one_line, temporary_folder
 
 HINT: Final = "install GnuPG 2.2 or newer (in Debian: apt-get install gpg gpg-agent)"
 SHORT_TIMEOUT_S: Final = 60.0
@@ -24,7 +23,6 @@ SHORT_TIMEOUT_S: Final = 60.0
 MAX_REPORT_BYTES: Final = 1_000_000
 """Bytes of status lines, and of error output, that are read."""
 
-_MFD_CLOEXEC: Final = 1
 _OPTIONS: Final = (
     "--no-options",
     "--batch",
@@ -122,7 +120,7 @@ class Home:
         with ExitStack() as stack:
             # The status has a file of its own: error output repeats texts of the sender.
             status, errors = (stack.enter_context(tempfile.TemporaryFile(dir=temporary_folder())) for _ in range(2))
-            phrase = stack.enter_context(_memory_file())
+            phrase = stack.enter_context(memory_file())
             phrase.write(passphrase.encode() + b"\n")
             phrase.seek(0)
             source.seek(0)
@@ -147,19 +145,11 @@ class Home:
     def run_on_text(self, arguments: Sequence[str], text: str = "", passphrase: str = "") -> tuple[Report, str]:
         """Runs gpg like `run`, but with an input and an output that stay in memory, such as keys."""
         with (
-            _memory_file() as source,
-            _memory_file() as output,
+            memory_file() as source,
+            memory_file() as output,
         ):
             source.write(text.encode())
             return self.run(arguments, source, output, passphrase), output.read().decode("utf-8", "replace")
-
-
-def _memory_file() -> IO[bytes]:
-    """Opens a file that is only in memory. Portable builds of Python, such as conda-forge's, lack `os.memfd_create`."""
-    descriptor = ctypes.CDLL(None, use_errno=True).memfd_create(b"esb-pgp", _MFD_CLOEXEC)
-    if descriptor < 0:
-        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-    return os.fdopen(descriptor, "w+b")
 
 
 def _wait_for_end(process: subprocess.Popen[bytes], seconds: float) -> int:
