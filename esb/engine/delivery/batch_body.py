@@ -86,6 +86,7 @@ async def join_deliveries(name: str, deliveries: Sequence[Delivery], joiner: Bod
         joining=first.joining,
         dialect=first.dialect,
         has_cells=first.has_cells,
+        is_derived=len(deliveries) > 1 or first.is_derived,
         values=first.values,
         trace_headers=first.trace_headers,
         content=joined.content,

@@ -28,7 +28,7 @@ WANTED_SIGNATURE: Final = "signed-receipt-protocol=optional, pkcs7-signature; si
 MAX_VERDICT_CHARS: Final = 200
 
 _IS_PROCESSED: Final = re.compile(r"processed\s*(/\s*warning.*)?", re.IGNORECASE)
-_IS_DUPLICATE: Final = re.compile(r"\bduplicate\b(?![- ]?file)", re.IGNORECASE)
+_IS_DUPLICATE: Final = re.compile(r"(?!.*file).*\bduplicate\b", re.IGNORECASE)
 """A duplicate file name may be that of another document."""
 _ADVICE: Final = {
     "authentication-failed": "Compare us and them with the partner's settings, and give it the certificate of your key",
@@ -60,7 +60,7 @@ class Mdn(Struct, frozen=True):
 
     @property
     def is_duplicate(self) -> bool:
-        return _IS_DUPLICATE.search(self.disposition) is not None
+        return _IS_DUPLICATE.match(self.disposition) is not None
 
     @property
     def needs_mic(self) -> bool:

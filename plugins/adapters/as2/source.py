@@ -6,6 +6,7 @@ import asyncio
 import re
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, nullcontext
+from hashlib import sha256
 from typing import Final
 
 from aiohttp import web
@@ -183,7 +184,9 @@ class As2Receiver:
             "peer": address,
         }
         media_type = document.header("content-type")
-        passed_on = {"content-type": media_type, "x-file-name": about["name"]}
+        passed_on = {"content-type": media_type}
+        if about["name"]:
+            passed_on |= {"x-file-name": about["name"], "x-file-sha256": sha256(body).hexdigest()}
         return Incoming(
             body=body,
             headers={name: value for name, value in passed_on.items() if value},

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
-from http import HTTPStatus
+from hashlib import sha256
 from typing import Final
 
 from esb_plugins.adapters.as2 import late_receipts, layers
@@ -30,6 +30,7 @@ from esb_plugins.file_kit.new_names import check_name
 
 from esb import Context, Delivery, DeliveryError, MaybeSent, Receipt, Rejected, Unauthorized
 
+_BAD_GATEWAYS: Final = (502, 520)
 MAX_RECEIPT_BYTES: Final = 1_000_000
 RECEIPT_WAIT_S: Final = 3600.0
 """The time in which a late receipt must come, unless the target has `acknowledged_within`."""
@@ -97,7 +98,7 @@ class As2Sender:
         headers = {
             "Content-Type": delivery.media_type or "application/octet-stream",
             "Content-Transfer-Encoding": "binary",
-            "Content-Disposition": as_attachment(_choose_name(delivery)),
+            "Content-Disposition": as_attachment(_choose_name(delivery, body)),
         }
         document = Entity(headers, body)
         return layers.sign(layers.compress(document) if self._options.compress else document, keyring.ours[0])
@@ -127,7 +128,7 @@ class As2Sender:
         response = await self._client.send("POST", url, headers, request.body, seconds=seconds, limit=MAX_RECEIPT_BYTES)
         delivery.exchange.response(response.status, response.body)
         # A gateway may have passed the document on, so the partner may call the next attempt a duplicate.
-        outcome = "unknown" if response.status == HTTPStatus.BAD_GATEWAY else classify_response(response)
+        outcome = "unknown" if response.status in _BAD_GATEWAYS else classify_response(response)
         if outcome == "delivered":
             return response
         refusal = _read_unverified_refusal(response)
@@ -153,14 +154,17 @@ def message_id_of(delivery: Delivery) -> str:
     return f"{delivery.message_id}.{rest}.{int(delivery.created)}@esb"
 
 
-def _choose_name(delivery: Delivery) -> str:
+def _choose_name(delivery: Delivery, body: bytes) -> str:
     """Returns the file name of a document: the target's `name`, else that of the source's file, else the delivery's id.
 
-    Raises Rejected for a `name` that no file can have.
+    The parts of a file do not get its name, because a partner may keep only one document of each name. Raises Rejected
+    for a `name` that no file can have.
     """
     if "name" in delivery.values:
         check_name(delivery.values["name"])
         return delivery.values["name"]
+    if delivery.is_derived and delivery.headers.get("x-file-sha256") != sha256(body).hexdigest():
+        return delivery.id
     received = delivery.headers.get("x-file-name", "")
     with suppress(Rejected):
         check_name(received)

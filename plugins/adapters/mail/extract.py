@@ -154,6 +154,10 @@ def _read_field(headers: Mapping[str, str], field: str) -> str | list[str]:
 
 def _incoming(about: dict[str, Any], head: Mapping[str, str], body: bytes, name: str, media_type: str) -> Incoming:
     about = about | {"name": name, "size": len(body), "sha256": hashlib.sha256(body).hexdigest()}
-    headers = {"x-file-name": name, "esb-hops": head.get("esb-hops", "").encode(errors="replace").decode()}
+    headers = {
+        "x-file-name": name,
+        "x-file-sha256": about["sha256"] if name else "",
+        "esb-hops": head.get("esb-hops", "").encode(errors="replace").decode(),
+    }
     headers = {key: value for key, value in headers.items() if value}
     return Incoming(body=body, about=about, headers=headers, media_type=media_type)

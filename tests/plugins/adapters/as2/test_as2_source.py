@@ -30,7 +30,8 @@ async def test_a_document_is_stored_with_its_names_and_its_evidence_before_the_r
     assert receipt.mic == hashlib.sha256(document().to_bytes()).digest()
     assert (source["from"], source["message_id"], source["name"]) == ("BOLT", "po-1@bolt", "po.edi")
     assert source["subject"] == "Möbel 1"
-    assert partner.harness.targets["from_bolt"].received[0].headers["x-file-name"] == "po.edi"
+    headers = partner.harness.targets["from_bolt"].received[0].headers
+    assert (headers["x-file-name"], headers["x-file-sha256"]) == ("po.edi", hashlib.sha256(ORDER).hexdigest())
     assert [name for name, _ in evidence] == ["message", "receipt"]
     assert layers.open_layers(Entity.parse(evidence[0][1]), keyring("MILL", "BOLT"), 1000).document.body == ORDER
 

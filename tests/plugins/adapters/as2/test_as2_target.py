@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from functools import partial
+from hashlib import sha256
 
 import pytest
 from click.testing import CliRunner
@@ -92,6 +93,44 @@ async def test_a_document_keeps_the_name_of_its_file_unless_the_target_has_a_nam
         await send("18")
         assert partner.requests[-1][1].document.file_name == "INVOIC_18.edi"
         assert (await partner.delivery(await send("x" * 255))).state == "dead"
+
+
+DERIVED = """
+[route.rows]
+from = { http = "POST /rows" }
+do = [{ read = "csv" }, { split = "rows" }, { write = "json" }]
+to = ["bolt"]
+[route.rows_onward]
+from = { http = "POST /onward" }
+do = [{ read = "csv" }, { split = "rows" }, { write = "json" }]
+to = ["route:last"]
+[route.converted]
+from = { http = "POST /converted" }
+do = [{ read = "csv" }, { write = "json" }]
+to = ["bolt"]
+[route.unchanged]
+from = { http = "POST /unchanged" }
+to = ["route:last"]
+[route.last]
+from = { route = true }
+to = ["bolt"]
+"""
+
+
+async def test_only_one_document_has_the_name_of_a_file():
+    table = b"sku,qty\nA,1\nB,2\n"
+    headers = {"x-file-name": "a.csv", "x-file-sha256": sha256(table).hexdigest()}
+    async with as2_partner(head=DERIVED) as partner:
+
+        async def send(route):
+            partner.requests.clear()
+            await partner.harness.send(route, table, headers=headers)
+            await partner.harness.settled()
+            return {opened.document.file_name for _, opened in partner.requests}
+
+        assert await send("converted") == await send("unchanged") == {"a.csv"}
+        assert len(await send("rows") - {"a.csv"}) == 2
+        assert len(await send("rows_onward") - {"a.csv"}) == 2
 
 
 async def test_a_target_that_is_not_safe_to_repeat_parks_after_a_lost_receipt():

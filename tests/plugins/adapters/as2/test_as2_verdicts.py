@@ -51,6 +51,11 @@ def test_only_a_refusal_of_every_document_names_a_setting(disposition, key):
     assert (key in advice, bool(advice)) == (True, bool(key))
 
 
+@pytest.mark.parametrize("words", ["duplicate-filename", "filename-duplicate", "the file name is a duplicate"])
+def test_a_name_that_another_document_had_proves_no_delivery(words):
+    assert mdn.Mdn("1@esb", f"processed/error: {words}", "", b"", "").refuses(is_repeat=True)
+
+
 async def test_deliveries_wait_while_the_partner_refuses_our_signature_and_go_on_after_the_repair():
     async with as2_partner() as partner:
         partner.respond = refusal
@@ -99,6 +104,7 @@ async def test_after_a_late_refusal_of_every_document_the_next_deliveries_wait_f
 REPEATS = {
     "a lost receipt": (no_receipt, duplicate, "delivered"),
     "a bad gateway": (lambda request, opened: 502, duplicate, "delivered"),
+    "a bad gateway of Cloudflare": (lambda request, opened: 520, duplicate, "delivered"),
     "as an error": (no_receipt, partial(duplicate, disposition="processed/error: duplicate-document"), "delivered"),
     "a first attempt": (duplicate, duplicate, "dead"),
     "after a refusal, django-pyas2 8": (refusal, duplicate, "dead"),
