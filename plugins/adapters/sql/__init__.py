@@ -5,6 +5,7 @@ Read in this order:
 - `options` has the settings, and `database` the interface of a connection, which `drivers/` implements.
 - `source` polls with one of the readers in `reading/`, and `row_bodies` makes messages of the rows.
 - `target` writes deliveries in transactions. `row_writers` binds their rows, and `columns` converts each value.
+  `items` has the state of each delivery, and `responses` makes a response of the returned rows.
 - `parameter_places` follows the parameters of a statement, and `parameter_columns` finds the types that they meet.
 - `lists` implements the option `replace`, and `line_writer` the option `lines`.
 - `lookups` reads the rows of a `[lookup.NAME]`.

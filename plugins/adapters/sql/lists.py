@@ -11,6 +11,7 @@ from typing import Final
 
 from esb_plugins.adapters.sql.cascades import Cascade, read_cascades
 from esb_plugins.adapters.sql.database import Database, UnclearError, Values, bad_value
+from esb_plugins.adapters.sql.items import Result, counted_rows
 from esb_plugins.adapters.sql.list_bodies import MISSING_LINE, Piece, bind_piece, read_pieces
 from esb_plugins.adapters.sql.missing_rows import MissingRows, name_values
 from esb_plugins.adapters.sql.options import SqlTarget, names_of, scope_of
@@ -28,7 +29,7 @@ from esb_plugins.adapters.sql.table_changes import (
     run_if_any,
     try_in_savepoint,
 )
-from esb_plugins.adapters.sql.target import Result, TableTarget, counted_rows
+from esb_plugins.adapters.sql.target import TableTarget
 from esb_plugins.adapters.sql.zones import zones_for_writing
 from msgspec.structs import replace
 

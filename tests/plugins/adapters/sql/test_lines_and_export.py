@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from esb_plugins.adapters.sql import target
+from esb_plugins.adapters.sql import responses
 from esb_plugins.adapters.sql.reading import export
 from msgspec.structs import replace
 from support.bus_process import BusProcess
@@ -574,7 +574,7 @@ async def assert_refused_early(db: Server, **options: Any) -> None:
             tracemalloc.stop()
     assert isinstance(large, Rejected) and "more than 8 MB" in str(large)
     assert [len(json.loads(one.reply.body)) for one in (first, last)] == [1, 3]
-    assert peak < 4 * target.MAX_RESPONSE_BYTES
+    assert peak < 4 * responses.MAX_RESPONSE_BYTES
 
 
 @on_all

@@ -21,9 +21,9 @@ from esb_plugins.adapters.sql.options import SqlTarget
 from esb_plugins.adapters.sql.reading import known_rows, late_rows, pages
 from esb_plugins.adapters.sql.reading.first_value import first_value
 from esb_plugins.adapters.sql.reading.late_rows import Pace
+from esb_plugins.adapters.sql.responses import Responder
 from esb_plugins.adapters.sql.source import RowSource
 from esb_plugins.adapters.sql.statements import PARAMETER, Dialect
-from esb_plugins.adapters.sql.target import Responder
 from support.plugin_context import FakeAccept, FakeServices, make_context, options_of, running
 from support.servers.databases import PASSWORD, Server, by_psqlodbc, mariadb_server, postgresql_server, sqlite_file
 from support.sql_targets import delivery, opened
