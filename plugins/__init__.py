@@ -83,6 +83,9 @@ FILE_READERS: Final = {".yaml": "formats.yaml", ".yml": "formats.yaml"}
 WSDL_READER: Final = "adapters.soap.schemas"
 """The module that reads the schemas of a WSDL for contracts."""
 
+SQL_NAMES: Final = "adapters.sql.names"
+"""The module that takes the quotes from the name of a column."""
+
 LOOKUP_READER: Final = "adapters.sql.lookups"
 """The module whose component `LOOKUP` reads the rows of lookups from databases."""
 

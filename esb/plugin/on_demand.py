@@ -77,6 +77,12 @@ def lookup_reader() -> Component[Any]:
     return cast("Component[Any]", module.LOOKUP)
 
 
+def plain_sql_column(name: str) -> str:
+    """Returns the name of a column of a database without its quotes, as `lookup_reader` gives it."""
+    module = import_module(f"esb_plugins.{import_module('esb_plugins').SQL_NAMES}")
+    return str(module.plain_column(name))
+
+
 def table_reader(
     suffix: str,
 ) -> Callable[[bytes, str, str, int, int | None, Collection[str]], Iterator[tuple[int, list[Any]]]] | None:

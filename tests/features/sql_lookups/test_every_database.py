@@ -185,6 +185,27 @@ def test_each_spelling_of_an_sqlite_file_is_read(tmp_path: Path, url: str) -> No
     assert config.lookups["products"].rows["A",]["name"] == "Bolt"
 
 
+def test_the_columns_of_a_lookup_may_have_quotes(tmp_path: Path) -> None:
+    sell(tmp_path, ("A", "Bolt", 1))
+    lines = """url = "sqlite:shop.db"
+sql = "SELECT sku AS [No.], price AS [Unit Price] FROM product"
+value = '"Unit Price"'
+types = { "`Unit Price`" = "int" }"""
+    file = write_config(tmp_path, lines)
+    for key in ('"[No.]"', '["[No.]"]', '"No."'):
+        file.write_text(HEAD.replace('"sku"', key) + lines)
+        config = load(file, REGISTRY)
+        refresh(config)
+        assert config.lookups["products"].rows == {("A",): 1}
+
+
+@pytest.mark.parametrize("db", [pytest.param("mariadb", marks=OWN_MARKS["mariadb"])], indirect=True)
+def test_the_zone_of_mariadb_is_logged_only_at_the_first_reading(db: Server, caplog: pytest.LogCaptureFixture) -> None:
+    for _ in range(2):
+        read(db, "SELECT 'zone' AS sku")
+    assert caplog.text.count("W840") == 1
+
+
 @pytest.mark.parametrize(
     ("lines", "found"),
     [
