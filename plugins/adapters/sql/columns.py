@@ -63,7 +63,7 @@ class Column(Struct, frozen=True):
     length: int | None = None
     """The most characters of a text; the exact number of bytes of a binary value."""
     max_bytes: int | None = None
-    """The most bytes of a text, in `encoding` or else in UTF-8."""
+    """The most bytes of a binary value, or of a text in `encoding` or else in UTF-8."""
     encoding: str | None = None
     """Python's name of a character set in which the database would replace the letters that it lacks."""
     bounds: range | None = None
@@ -194,7 +194,9 @@ def _check_limits(value: Any, column: Column) -> None:
             raise ValueError(f"it is too long: the column keeps {column.length} characters")
         if column.encoding and value.encode(column.encoding, "replace").decode(column.encoding) != value:
             raise ValueError(f"it has a character that the character set of the column lacks, {column.encoding}")
-        if column.max_bytes is not None and len(value.encode(column.encoding or "utf-8")) > column.max_bytes:
+    if isinstance(value, str | bytes) and column.max_bytes is not None:
+        data = value.encode(column.encoding or "utf-8") if isinstance(value, str) else value
+        if len(data) > column.max_bytes:
             raise ValueError(f"it is too long: the column keeps {column.max_bytes} bytes")
 
 

@@ -23,6 +23,7 @@ _SORTABLE_DAY: Final = re.compile(r"\d{4}-\d\d-\d\d")
 _SORTABLE_TIME: Final = re.compile(r"\d\d:\d\d")
 _DAY_WITHOUT_HYPHENS: Final = re.compile(r"\d{8}")
 _READ_BY_LANGUAGE: Final = re.compile(r"\d{4}-\d\d-\d\d(?: \d\d:\d\d(?::\d\d(?:\.\d{1,6})?)?)?")
+_THREE_NUMBERS: Final = re.compile(r"\s*\d+[-./]\d+[-./]\d")
 _SHORT_YEAR: Final = re.compile(r"\s*\d\d?\D\d\d?\D\d\d?(?!\d)")
 
 
@@ -125,6 +126,11 @@ def in_steps(value: Any) -> Any:
     """
     is_rounded = isinstance(value, datetime) and value.microsecond % 10_000 in (3000, 7000)
     return value.isoformat("T", "milliseconds") if is_rounded else value
+
+
+def has_numbered_month(value: Any) -> bool:
+    """Whether a value begins like "04.03.2026" or "2026/03/04", in which some languages swap the day and the month."""
+    return isinstance(value, str) and _THREE_NUMBERS.match(value) is not None
 
 
 def has_short_year(value: Any) -> bool:

@@ -11,7 +11,7 @@ from esb_plugins.adapters.sql.database import ConnectionLost, Database
 from esb_plugins.adapters.sql.declared_types import column_of_type, has_code_page
 from esb_plugins.adapters.sql.list_parameters import find_comparisons
 from esb_plugins.adapters.sql.options import SqlTarget
-from esb_plugins.adapters.sql.parameter_places import ArgumentPlace, ColumnPlace, Place, find_uses
+from esb_plugins.adapters.sql.parameter_places import ArgumentPlace, ColumnPlace, Place, Use, find_uses
 from esb_plugins.adapters.sql.statement_columns import comparisons_of, key_parameters, text_parameters
 from esb_plugins.adapters.sql.statement_nodes import DeclaredType
 from esb_plugins.adapters.sql.statements import words_of
@@ -47,17 +47,21 @@ async def read_parameter_columns(
     first: dict[int, Column] = {}
     further = []
     unchecked = set()
+    joined = []
     for use in find_uses(sql, kind, database.dialect.fold):
         found = await catalogue.find_column(use.place)
-        column = None if found is None else _for_parameter(found, is_added=use.is_added)
+        column = None if found is None else _for_parameter(found, use)
         if column is not None and use.number in first:
             further.append((use.number, column))
         elif column is not None:
             first[use.number] = column
         elif not _is_checked_elsewhere(use.place, kind):
             unchecked.add(use.number)
+            result = found or await catalogue.find_column(use.joined_into)
+            if result is not None and result.kind == "text":
+                joined.append(use.number)
     if kind in ("mariadb", "odbc"):  # PostgreSQL names the type of each parameter, and SQLite has none for times
-        texts = dict.fromkeys(text_parameters(sql), Column(""))
+        texts = dict.fromkeys([*joined, *text_parameters(sql)], Column(""))
         first = texts | await _compared_columns(database, sql, kind, zones) | first
     return ParameterColumns(first, further, unchecked)
 
@@ -181,10 +185,11 @@ def _find(columns: Sequence[Column], key: str | int) -> Column | None:
     return next((column for column in alike if column.name == key), alike[0] if alike else None)
 
 
-def _for_parameter(column: Column, *, is_added: bool) -> Column | None:
+def _for_parameter(column: Column, use: Use) -> Column | None:
     """Returns the rules of a column that hold for a parameter. A part of a sum need only keep the digits."""
-    if not is_added:
-        return Column(column.name, "raw") if column.kind == "binary" else replace(column, replaces=())
+    if not use.is_added:
+        is_raw = column.kind == "binary" and not isinstance(use.place, ArgumentPlace)
+        return Column(column.name, "raw") if is_raw else replace(column, replaces=())
     if column.kind in ("exact", "double"):
         return Column(column.name, column.kind, column.scale)
     return Column(column.name, "exact") if column.kind in _NUMBERS else None

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import zip_longest
+from itertools import pairwise, zip_longest
 from typing import Final
 
 from esb_plugins.adapters.sql.batches import JOINED_QUERIES, TableReference, read_tables
@@ -14,17 +14,22 @@ from msgspec.structs import replace
 
 QUERY_WORDS: Final = ("SELECT", "VALUES", "VALUE", "WITH")
 _NULL_FUNCTIONS: Final = ("COALESCE", "IFNULL", "ISNULL", "NVL")
+_TEXT_FUNCTIONS: Final = (
+    *(*_NULL_FUNCTIONS, "NULLIF", "IIF", "CONCAT", "CONCAT_WS", "REPLACE", "STUFF"),
+    *("UPPER", "LOWER", "TRIM", "LTRIM", "RTRIM", "LEFT", "RIGHT", "SUBSTRING"),
+)
 
 
 class Origin(Struct, frozen=True):
     """A parameter in a value. It is the whole value, unless it `is_added` to an old one, or the value `is_computed`.
 
-    `casts` are the types that a query gives it on its way.
+    `casts` are the types that a query gives it on its way. `meets_function`: one that may take it for a date.
     """
 
     number: int
     is_added: bool = False
     is_computed: bool = False
+    meets_function: bool = False
     casts: tuple[DeclaredType, ...] = ()
 
 
@@ -115,7 +120,14 @@ class Scope(Struct, frozen=True):
             inner, declared = cast
             origins = self.origins_of(inner, follows_casts=True)
             return [replace(origin, casts=(*origin.casts, declared)) for origin in origins]
-        return self._added(value) or [replace(origin, is_computed=True) for origin in self.mentioned_in(value)]
+        return self._added(value) or self._computed(value)
+
+    def _computed(self, value: list[Node]) -> list[Origin]:
+        has_function = _has_other_function(value)
+        return [
+            replace(origin, is_computed=True, meets_function=origin.meets_function or has_function)
+            for origin in self.mentioned_in(value)
+        ]
 
     def _origins_of_name(self, path: list[Node]) -> Sequence[Origin]:
         name = path[-1].name.lower()
@@ -152,6 +164,13 @@ class Scope(Struct, frozen=True):
             elif not is_condition and (node.inner or node.text.startswith((PARAMETER, "@"))):
                 yield from self.origins_of([node])
             nodes = rest if path else nodes[1:]
+
+
+def _has_other_function(nodes: list[Node]) -> bool:
+    """Whether an expression calls a function that does not only choose, join or change texts."""
+    called = (name for name, after in pairwise(nodes) if name.name and after.text == "(")
+    is_other = any(name.word not in _TEXT_FUNCTIONS for name in called)
+    return is_other or any(_has_other_function(node.inner) for node in nodes)
 
 
 def is_query(nodes: list[Node]) -> bool:

@@ -40,12 +40,14 @@ type Place = ColumnPlace | ArgumentPlace | DeclaredType
 class Use(Struct, frozen=True):
     """One place that gets the parameter with this `number`, or with `is_added` a sum or a difference with it.
 
-    `place` is None if it is not known, or if it gets a value that is computed from the parameter.
+    `place` is None if it is not known, or if it gets a value that is computed from the parameter. Then `joined_into`
+    is the place of that value, if the parameter meets no function but those for texts on its way.
     """
 
     number: int
     place: Place | None
     is_added: bool = False
+    joined_into: Place | None = None
 
 
 def find_uses(sql: str, kind: Kind, fold: Callable[[str], str] = str) -> list[Use]:
@@ -99,7 +101,8 @@ class _Tracer:
     def _put(self, origins: Sequence[Origin], place: Place | None) -> None:
         for origin in origins:
             places = [None] if origin.is_computed else [*origin.casts, place]
-            self.uses += (Use(origin.number, one, origin.is_added) for one in places)
+            joined_into = place if origin.is_computed and not origin.meets_function else None
+            self.uses += (Use(origin.number, one, origin.is_added, joined_into) for one in places)
 
     def _write(self, statement: list[Node]) -> None:
         """Follows the values of each INSERT and each SET in a statement."""

@@ -94,6 +94,8 @@ def _of_sql_server(
 ) -> Argument:
     """Describes a row of sys.parameters. The server cuts a text at `size` bytes, and raises no error."""
     type_name = type_name or ""  # a type of the CLR
+    if type_name == "timestamp":  # the catalogue's name for a rowversion, which is no time
+        type_name = "binary"
     is_limited = type_name in (*_NARROW, *_WIDE, *_BYTES) and size != _UNLIMITED
     length = size // 2 if type_name in _WIDE else size
     encoding = None

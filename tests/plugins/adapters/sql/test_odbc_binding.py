@@ -102,6 +102,12 @@ def server(monkeypatch: pytest.MonkeyPatch) -> SqlServer:
         ("SELECT 1 FROM t WHERE note LIKE :v + '%'", "2026-03-04", "2026-03-04"),
         ("SELECT 1 FROM t WHERE LEFT(note, 16) = CAST(:v AS nvarchar(30))", "2026-03-04 10:00", "2026-03-04 10:00"),
         ("INSERT INTO t (note) VALUES (:v)", "2026-03-04 10:00", "2026-03-04 10:00"),
+        ("INSERT INTO t (note) VALUES (NULLIF(TRIM(:v), ''))", "2026-03-04 10:00", "2026-03-04 10:00"),
+        ("UPDATE t SET note = 'due ' + :v", "2026-03-04", "2026-03-04"),
+        ("UPDATE t SET note = note + :v", "2026-03-04", "2026-03-04"),
+        ("UPDATE t SET note = CONCAT('period ', dbo.period_of(:v))", "2026-03-04", TEN.date()),
+        ("UPDATE t SET posted = NULLIF(:v, '')", "2026-03-04 10:00", TEN),
+        ("UPDATE t SET posted = CONVERT(datetime, :v, 104)", "04.03.2026", "04.03.2026"),
     ],
 )
 async def test_a_time_keeps_its_meaning_in_each_language_and_a_text_its_letters(statement, given, sent, server):

@@ -69,6 +69,20 @@ async def test_a_server_gets_no_rounded_argument_and_null_for_an_empty_cell(db: 
 
 
 @on_servers
+async def test_a_binary_argument_gets_the_bytes_of_its_base64(db: Server) -> None:
+    db.run("CREATE TABLE t (letters text)")
+    create(
+        db,
+        "scan bytea" if db.kind == "postgresql" else "scan blob",
+        postgresql="INSERT INTO t VALUES (encode(scan, 'hex'))",
+        mariadb="INSERT INTO t VALUES (lower(hex(scan)))",
+    )
+    async with opened(db, procedure="book", arguments=["scan"]) as target:
+        assert await outcomes(target, [{"scan": "AP8="}, {"scan": "a text"}]) == ["Receipt", "Rejected"]
+    assert db.run("SELECT letters FROM t") == ["00ff"]
+
+
+@on_servers
 async def test_the_outputs_of_a_procedure_are_its_response_with_their_types(db: Server) -> None:
     time_type = "timestamp" if db.kind == "postgresql" else "datetime"
     create(
@@ -183,6 +197,11 @@ MARCH = datetime.fromisoformat("2026-03-04T10:00:00")
         (("nchar", 4, 0, 0), 1252, "Łó", "Łó", "Ł😀"),
         (("int", 4, 10, 0), 1252, "", None, 2.7),
         (("decimal", 5, 9, 2), 1252, 1.5, Decimal("1.5"), 1.005),
+        (("varbinary", 2, 0, 0), 1252, "AP8=", b"\0\xff", "AAAA"),
+        (("binary", 2, 0, 0), 1252, "AP8=", b"\0\xff", "AA=="),
+        (("timestamp", 8, 0, 0), 1252, "AAAAAAAAAAA=", bytes(8), "AA=="),
+        (("datetime2", 8, 27, 7), 1252, "20260304", MARCH.replace(hour=0), "2026/03/04"),
+        (("date", 3, 10, 0), 1252, "2026-03-04", MARCH.date(), "04.03.2026"),
         (("bit", 1, 1, 0), 1252, "true", True, 2),
         (("datetime", 8, 23, 3), 1252, "", None, "2026-03-04T10:00:00.999"),
         (("smalldatetime", 4, 16, 0), 1252, "2026-03-04T10:00:00", MARCH, "2026-03-04T10:00:31"),

@@ -320,7 +320,7 @@ async def test_mariadb_rounds_no_parameter_of_a_block_or_a_join(db: Server) -> N
 async def test_a_procedure_of_mariadb_rounds_no_argument_and_still_takes_its_own_forms(db: Server) -> None:
     db.run("""CREATE TABLE t (price decimal(9,2), due date, scan blob);
         CREATE OR REPLACE PROCEDURE book(a decimal(9,2), b date, c blob) INSERT INTO t VALUES (a, b, c)""")
-    good = {"price": 1.5, "due": "2026/03/01", "scan": "a text"}
+    good = {"price": 1.5, "due": "2026/03/01", "scan": "YSB0ZXh0"}
     async with opened(db, procedure="book", arguments=list(good)) as target:
         wrong = [{"price": 1.005}, {"due": "2026-03-01 10:00"}, {"due": "15.01.27"}]
         found = await outcomes(target, [*(good | field for field in wrong), good])
