@@ -108,7 +108,7 @@ async def test_a_refresh_makes_no_configuration_and_no_entry_in_the_history(fold
     async with running(folder) as bus:
         config = bus.config
         await until_named(bus, "Bolt")
-        sell(folder, ("A-1", "Bolt M4", 2))
+        await asyncio.to_thread(sell, folder, ("A-1", "Bolt M4", 2))
         await until_named(bus, "Bolt M4")
         assert (await made_of(folder, "A-1", 1))["name"] == "Bolt M4"
         assert bus.config is config
@@ -121,12 +121,12 @@ async def test_a_rollback_keeps_the_newest_rows_and_their_refresh(folder: Path, 
         await until_named(bus, "Bolt")
         (folder / "routes.toml").write_text(CONFIG.replace(right, wrong))
         await reload(bus)
-        sell(folder, ("A-1", "Screw", 2))
+        await asyncio.to_thread(sell, folder, ("A-1", "Screw", 2))
         await until_named(bus, "Screw")
         await roll_back(bus, "", OperatorAction(what="rollback", actor="ann"))
         assert wrong not in bus.config.file_texts["routes.toml"]
         assert bus.config.lookups["products"].rows["A-1",]["name"] == "Screw"
-        sell(folder, ("A-1", "Nail", 3))
+        await asyncio.to_thread(sell, folder, ("A-1", "Nail", 3))
         await until_named(bus, "Nail")
 
 
@@ -137,7 +137,7 @@ async def test_a_canary_stops_no_refresh_and_its_own_query_is_read_too(folder: P
     async with running(folder) as bus:
         await start(bus, OperatorAction(what="canary start"))
         _, tried = bus.slots.planner_choice.sending_configs()
-        sell(folder, ("A-1", "Screw", 2))
+        await asyncio.to_thread(sell, folder, ("A-1", "Screw", 2))
         await until_named(bus, "Screw")
         await until(lambda: [row["name"] for row in tried.lookups["products"].rows.values()] == ["Screw"])
         assert not lookup_problem(bus)
@@ -172,7 +172,7 @@ async def test_changed_files_on_disk_stop_no_refresh_and_are_not_applied(folder:
     async with running(folder) as bus:
         before = bus.config.hash
         (folder / "routes.toml").write_text(CONFIG.replace('drop = "unknown"', "drop = "))
-        sell(folder, ("A-1", "Screw", 2))
+        await asyncio.to_thread(sell, folder, ("A-1", "Screw", 2))
         await until_named(bus, "Screw")
         assert bus.config.hash == before
 
@@ -182,7 +182,7 @@ async def test_rows_that_the_lookup_cannot_use_change_nothing(folder: Path) -> N
         await until_named(bus, "Bolt")
         [saved] = (folder / "var" / "lookup-rows").glob("*.rows")
         before = saved.read_bytes()
-        sell(folder, BOLT, BOLT)
+        await asyncio.to_thread(sell, folder, BOLT, BOLT)
         await until(lambda: lookup_problem(bus))
         assert 'the key "A-1" is already in row' in lookup_problem(bus)
         assert (saved.read_bytes(), len(bus.config.lookups["products"].rows)) == (before, 2)
@@ -263,6 +263,6 @@ async def test_every_worker_uses_the_rows_that_the_first_has_read(folder: Path) 
             return all(name in file.read_text() for file in set((folder / "out").glob("[!.]*")) - there)
 
         assert (await made_of(folder, "A-1", 1))["name"] == "Bolt"
-        sell(folder, ("A-1", "Screw", 2))
+        await asyncio.to_thread(sell, folder, ("A-1", "Screw", 2))
         await until(lambda: have_all("Screw"))
         assert len((await asyncio.to_thread(bus.json, "history"))["changes"]) == 1
