@@ -47,8 +47,8 @@ def plain_column(name: str) -> str:
 
 def schema_and_name(name: str) -> tuple[str, str]:
     """Returns the schema, or "", and the last part of a name, as the queries of a catalogue take them."""
-    *_, schema, last = "", *split_name(name)
-    return schema, last
+    parts = ["", *split_name(name)]
+    return parts[-2], parts[-1]
 
 
 def table_and_column(name: str) -> tuple[str, str]:

@@ -39,6 +39,7 @@ _LOCAL_CLOCKS: Final = frozenset(
 PATH_KEYS: Final = ("table", "id_table", "procedure")
 COLUMN_KEYS: Final = ("key", "growing", "payload", "upsert", "replace", "id_column", "response_column")
 _CHANGES: Final = frozenset(("INSERT", "UPDATE", "DELETE", "MERGE", "INTO"))
+_DRIVER_WITHOUT_CODES: Final = re.compile(r"[:;]\s*driver\s*=[^;]*(?:mariadb|mysql|postgres|oracle)", re.IGNORECASE)
 _PARAMETER_NAME: Final = re.compile(r"@?[\w$#]+")
 
 
@@ -122,9 +123,11 @@ def with_plain_names[T: SqlOptions](options: T) -> T:
 def _with_plain_columns(export: Mapping[str, Any]) -> dict[str, Any]:
     """Takes the quotes from the columns that an export names. The CSV format refuses values of other types."""
     plain = dict(export)
-    if isinstance(columns := export.get("columns"), list):
+    columns = export.get("columns")
+    if isinstance(columns, list):
         plain["columns"] = [plain_column(name) if isinstance(name, str) else name for name in columns]
-    if isinstance(types := export.get("types"), dict):
+    types = export.get("types")
+    if isinstance(types, dict):
         plain["types"] = {plain_column(name): kind for name, kind in types.items()}
     return plain
 
@@ -275,7 +278,8 @@ def warnings_of(options: SqlOptions) -> Iterator[OptionError]:
 
 def _return_code_warnings(options: SqlTarget) -> Iterator[OptionError]:
     statement = options.statement or ""
-    is_undecided = kind_of(options.sql) == "odbc" and options.return_code is None
+    may_have_codes = kind_of(options.sql) == "odbc" and not _DRIVER_WITHOUT_CODES.search(options.sql)
+    is_undecided = may_have_codes and options.return_code is None
     if is_undecided and (options.procedure or drops_return_code(statement)):
         text = "a procedure that reports a failure by RETURN counts as delivered"
         answers = [('return_code = "ignore"', "the procedure raises its errors")]

@@ -130,7 +130,8 @@ def _call_by_place(
     """Builds a call with the arguments in the order of the catalogue. The outputs stay in variables of the session."""
     names = list(declared)
     used = names[: max(map(names.index, [*inputs, *outputs]), default=-1) + 1]
-    for name in names if dialect.outputs == "session" else used:
+    checked = names if dialect.outputs == "session" else used
+    for name in checked:
         if name not in inputs and name not in outputs and (name in used or declared[name].output_type):
             raise Unavailable(f"the procedure {path} needs its parameter {name}. Add it to arguments or outputs")
     ordered = {name: inputs[name] for name in used if name in inputs}

@@ -325,6 +325,19 @@ def test_a_statement_fails_on_the_return_code_of_its_call(statement: str, checke
     assert " ".join(with_checked_codes(statement).split()).startswith(f"{checked} RAISERROR")
 
 
+@pytest.mark.parametrize(
+    ("address", "asks"),
+    [
+        ("Driver={MariaDB Unicode};Server=db", False),
+        ("Server=db; driver=PostgreSQL Unicode", False),
+        ("Driver={ODBC Driver 18 for SQL Server};Server=mysql", True),
+        ("DSN=mariadb", True),
+    ],
+)
+def test_the_check_asks_for_no_return_code_of_a_driver_that_has_none(address: str, asks: bool) -> None:
+    assert bool(list(warnings_of(SqlTarget(sql=f"odbc:{address}", procedure="book")))) == asks
+
+
 def test_each_call_of_a_statement_has_its_own_return_code() -> None:
     checked = with_checked_codes("IF ? = 1 EXEC book ELSE EXEC post")
     assert checked.count("DECLARE") == checked.count("RAISERROR") == 2
