@@ -107,10 +107,10 @@ async def test_the_status_reports_vanished_rows_until_they_return_or_are_accepte
         assert "esb resume lookup products" in problem.reason and count_rows(bus.config) == 10
         [button] = list_remedies(problem.component, problem.code, [])
         assert (button.label, button.address) == ("Accept the new rows…", "/ui/problems/lookup?name=products")
-        stock(tmp_path, 10)
+        await asyncio.to_thread(stock, tmp_path, 10)
         await until(is_well)
 
-        stock(tmp_path, 2)
+        await asyncio.to_thread(stock, tmp_path, 2)
         await until(problems)
         with pytest.raises(UnknownName):
             await resume(control, {"scope": "lookup", "name": "other"})
@@ -118,6 +118,6 @@ async def test_the_status_reports_vanished_rows_until_they_return_or_are_accepte
         assert count_rows(bus.config) == 2
         await until(is_well)
 
-        stock(tmp_path, 0)
+        await asyncio.to_thread(stock, tmp_path, 0)
         await until(problems)
         assert count_rows(bus.config) == 2
