@@ -7,8 +7,6 @@ A module in `adapter_cases` measures both sides of each job. The figures are the
 too much from run to run.
 """
 
-from __future__ import annotations
-
 import argparse
 import importlib
 import statistics

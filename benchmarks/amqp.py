@@ -8,8 +8,6 @@ every message and its outcome on disk, the bare loop nothing. A third program ru
 client, which compares the two clients alone. Each run is a process of its own, with the event loop and settings of `esb
 run`. It starts its own RabbitMQ (Debian's package)."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

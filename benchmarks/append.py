@@ -5,8 +5,6 @@
 Each run fills a paused target, resumes it, and ends when all outcomes are on disk. It then checks that the file has
 each line once and in order. The other checkout has its own `.venv`, and gets fewer lines."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

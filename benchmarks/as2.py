@@ -3,8 +3,6 @@
 python benchmarks/as2.py [--megabytes 5 50] [--small 300]
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import os

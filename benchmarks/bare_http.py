@@ -7,8 +7,6 @@ Prints `ready PORT` when it listens. POST /orders takes an XML order; GET /count
 SIGTERM ends it.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import signal

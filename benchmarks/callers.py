@@ -4,8 +4,6 @@ Each caller sends its next request when it has the response. The two sides take 
 the machine affects both.
 """
 
-from __future__ import annotations
-
 import asyncio
 import statistics
 import time

@@ -3,8 +3,6 @@ one bare plan() pass over the same messages in the same run, in seconds of CPU: 
 
     python benchmarks/change.py [--messages 5000] [--routes 200]"""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

@@ -9,8 +9,6 @@ the other one delivers. Latency is from acceptance to the target, at half of the
 --hop measures a route with `once` and a home instead: callers at the home against callers at the other node. It gives
 the time that a single caller waits for its answer, and the rate at which many callers get theirs."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

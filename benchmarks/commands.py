@@ -3,8 +3,6 @@
 .venv/bin/python benchmarks/commands.py [--beside OTHER/.venv/bin/esb] [--runs 5]
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import subprocess

@@ -5,8 +5,6 @@ than `esb check`, which starts up and reads the same table. With 5,000 rows of r
 as much as with ten rows, and `esb check` at most three times. Ends with 1 when a bar is not reached.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -6,8 +6,6 @@ the rows "converted before" leave that out, as if one message were asked again a
 reached.
 """
 
-from __future__ import annotations
-
 import platform
 import statistics
 import sys

@@ -1,7 +1,5 @@
 """Durable rows by group commit with nothing around it: one thread, and whatever came during an fsync is the next."""
 
-from __future__ import annotations
-
 import asyncio
 import queue
 import sqlite3

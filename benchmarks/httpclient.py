@@ -6,8 +6,6 @@ nginx is the sink; 64 posts of 1 kB are under way at all times. CPU is user and 
 included, a request. The rounds of the clients are interleaved; the median counts.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import importlib.util

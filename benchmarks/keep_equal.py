@@ -6,8 +6,6 @@ The table has the list of the night before. Each price changes, and one article 
 Neither server waits for its disk. The processor time is that of esb and the server together. The figures are medians.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import os

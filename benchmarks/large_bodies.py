@@ -5,8 +5,6 @@
 Each figure is the growth of the peak of a new `esb run`, from the end of a small message until the large ones are
 delivered. `CASES` has the routes."""
 
-from __future__ import annotations
-
 import argparse
 import base64
 import http.client

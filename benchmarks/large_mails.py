@@ -1,8 +1,6 @@
 """Routes, mails and servers for the mail of large_bodies.py. The size of a mail is that of its attachment; Base64 adds
 a third to it. IMAP needs Dovecot."""
 
-from __future__ import annotations
-
 import base64
 import imaplib
 import random

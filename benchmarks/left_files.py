@@ -6,8 +6,6 @@ The figure is the processor time of all threads between two turns of the loop, s
 lock counts. The process is bound to one processor, so that waiting for a turn on a busy machine adds nothing. The
 source runs without a store. To measure another checkout, run this file with the Python of that checkout."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import os

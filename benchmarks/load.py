@@ -7,8 +7,6 @@ Prints one JSON line: {"sent", "rate", "p50", "p99", "worst", "failed", "began"}
 was a connection for it.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import time

@@ -3,8 +3,6 @@
 python benchmarks/lookup.py [--seconds 2] [--rounds 3]
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import sys

@@ -3,8 +3,6 @@
 Both versions run at the same time, each with its own PostgreSQL and OpenSSH. Takes six minutes, and ends with 1 when a
 bar is not reached."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import tempfile

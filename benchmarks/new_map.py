@@ -3,8 +3,6 @@
 Bar: the time for each byte of the large sample is at most twice that of the small one. Ends with 1 when it is more.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import time

@@ -12,8 +12,6 @@ ready, `esb check` of 500 routes, cost by number of routes; (e) the cost of keep
 `--beside` compares the rates of (a), (b) and (c) with those of another checkout of esb, which has its own `.venv`.
 `--variants` compares the rate of (b) with one feature on (`variants.py`) with that of the plain bus."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import compileall

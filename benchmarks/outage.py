@@ -1,8 +1,6 @@
 """A backlog for a target that is down: the processor time to accept it, and to keep it. `outage.py 5000 20000` compares
 two sizes within one run. The target is a port of this machine on which nothing listens."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import logging

@@ -12,8 +12,6 @@ overview too. While it computes a slow expression, the time of a message is meas
 The browsers are five streams of events: three show the overview,
 one the flow, one a filtered overview. Runs with and without them take turns."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import base64

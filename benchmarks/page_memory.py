@@ -8,8 +8,6 @@ edits, uploads, reviews, applies and undoes a change of each table, changes the 
 A request's peak is the most resident memory during it, less the memory before it. The bus and the processes that it
 starts count together. The memory after each round shows what stays."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import base64

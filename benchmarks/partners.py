@@ -3,8 +3,6 @@
 Each has its own login and connection, at one SFTP server in this process. Ends with 1 when a bar is not reached.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import sys

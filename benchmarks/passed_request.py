@@ -5,8 +5,6 @@
 The bus is a process of its own with the configuration of the page, and its store is in the temporary folder.
 """
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

@@ -4,8 +4,6 @@ while many are taken in a row, in CPU time, which a busy machine does not change
 
     python benchmarks/reloads.py [--rate 300] [--routes 50]"""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import gc

@@ -1,8 +1,6 @@
 """An aggregator with 100,000 open groups: its memory, and what a message costs beside the time when few are open. Bars:
 50 MB more, half of the rate. Ends with 1 when a bar is not reached."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

@@ -4,8 +4,6 @@
 
 The times are those of the whole endpoint, the median of three, with the store in the cache of the system."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import sqlite3

@@ -1,7 +1,5 @@
 """nginx as a sink that answers 201 to everything, on a free loopback port, with its files in a folder of its own."""
 
-from __future__ import annotations
-
 import shutil
 import socket
 import subprocess

@@ -9,8 +9,6 @@ The `read` and the `write` are what the route without a step has too: their own 
 argument `hl7` measures only that. (Open groups by the hundred thousand: rounds.py.)
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -3,8 +3,6 @@ fails twice, as a ratio to planning their messages and nothing else.
 
     python benchmarks/tested.py [--routes 200]"""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import statistics

@@ -1,7 +1,5 @@
 """Features that `onebox.py --variants` switches on, each alone, in its bus with HTTP in and out."""
 
-from __future__ import annotations
-
 import json
 import secrets
 import time

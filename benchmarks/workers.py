@@ -8,8 +8,6 @@ lies in `done` and its delivery is settled. Runs of one worker and of several ta
 Beside it stands the CPU time a file of the process that has most to do: it bounds the rate on a machine with a core for
 each worker, and depends little on what else the machine does."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import os

@@ -1,7 +1,5 @@
 """The work that onebox.py measures, one kind a process: floor, bus, backlog, routes. Prints one line of JSON."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import resource

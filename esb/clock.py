@@ -1,8 +1,6 @@
 """The only clock of esb: wall time at the start plus monotonic time, so that a jump of the wall clock changes no due
 time."""
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 import time

@@ -1,7 +1,5 @@
 """The error tree. An error has a class of its own only where it is handled differently."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Sequence

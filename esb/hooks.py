@@ -4,8 +4,6 @@ Each hook is declared with `hook_spec` in the layer whose types it takes; the ar
 implements them with `hook` in its `__init__.py`. No hook is called for each message; `engine/slots.py` serves that.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, nullcontext
 from functools import cache

@@ -1,8 +1,6 @@
 """Keys with ids, for encryption and keyed hashes. A secret holds one key, or several on lines of their own or between
 commas. The first one is used for all that is new; the others only open what they have encrypted."""
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from typing import Final

@@ -1,7 +1,5 @@
 """Runs the bus of an example on free ports of the loopback, for the scripts `run.py`."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

@@ -1,7 +1,5 @@
 """The fixtures of all tests, and settings that keep a run short. The tiers are in support/tiers.py."""
 
-from __future__ import annotations
-
 import gc
 import os
 import signal

@@ -1,7 +1,5 @@
 """A delivery error names the cause when a connection cannot be opened."""
 
-from __future__ import annotations
-
 import errno
 import socket
 import ssl

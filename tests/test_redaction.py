@@ -1,7 +1,5 @@
 """Secrets are read when they are used and hidden wherever something is shown."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

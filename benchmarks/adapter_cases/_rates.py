@@ -1,7 +1,5 @@
 """The rate of a sender that waits for each answer."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Awaitable, Callable
 

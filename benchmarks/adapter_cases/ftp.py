@@ -1,8 +1,6 @@
 """`ftp` against aioftp, at vsftpd without TLS. A sender uploads, compares the size and renames to a free name.
 A receiver renames, downloads and deletes."""
 
-from __future__ import annotations
-
 import aioftp
 from support.remote_rates import BODY, compare
 from support.servers.vsftpd import PASSWORD, running_vsftpd

@@ -1,8 +1,6 @@
 """Mail against aiosmtplib, aiosmtpd and imaplib. Each mail has one attachment, and the bare programs make and read it
 with Python's package `email`."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

@@ -1,8 +1,6 @@
 """`mllp` against python-hl7. The last job has a bus in a process of its own, against python-hl7's server with a group
 commit to SQLite; this file is that server when it is run as a script."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import os

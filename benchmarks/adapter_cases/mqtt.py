@@ -1,8 +1,6 @@
 """`mqtt` against paho-mqtt, with mosquitto and MQTT 5. The source has a real bus; the library's side commits each group
 of messages to SQLite before it acknowledges them. A run has five times `count` messages."""
 
-from __future__ import annotations
-
 import asyncio
 import queue
 import sqlite3

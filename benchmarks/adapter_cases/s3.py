@@ -2,8 +2,6 @@
 receiver lists, downloads, commits each group of objects to SQLite, compares the ETag and deletes. The source has a
 real bus."""
 
-from __future__ import annotations
-
 import tempfile
 import time
 from contextlib import suppress

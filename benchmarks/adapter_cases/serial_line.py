@@ -1,7 +1,5 @@
 """`serial` against the streams of pyserial-asyncio-fast, on a pseudo-terminal: each message waits for its ACK."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import tty

@@ -1,8 +1,6 @@
 """`sftp` against asyncssh, at OpenSSH. A sender uploads, syncs, compares the size and renames to a free name.
 A receiver renames, downloads and deletes."""
 
-from __future__ import annotations
-
 import asyncssh
 from support.remote_rates import BODY, compare
 from support.servers.file_server import ACCOUNT

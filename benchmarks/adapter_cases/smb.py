@@ -1,8 +1,6 @@
 """`smb` against smbclient of smbprotocol, at Samba with encryption. A sender uploads, syncs, compares the size and
 renames to a free name. A receiver renames, downloads and deletes."""
 
-from __future__ import annotations
-
 import smbclient
 from support.remote_rates import BODY, compare
 from support.servers.samba import running_samba

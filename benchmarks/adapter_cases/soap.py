@@ -1,7 +1,5 @@
 """`soap` against aiohttp with lxml: each request is in an envelope, and is checked by its schema."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import aiohttp

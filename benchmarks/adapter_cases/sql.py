@@ -1,7 +1,5 @@
 """`sql` against asyncpg, asyncmy and sqlite3: JSON bodies are inserted once by their id, and an outbox is emptied."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import sqlite3

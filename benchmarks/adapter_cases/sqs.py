@@ -2,8 +2,6 @@
 for both sides. The source has a real bus; the library's side commits each batch to SQLite before it deletes it. A run
 has five times `count` messages."""
 
-from __future__ import annotations
-
 import sqlite3
 import tempfile
 import time

@@ -2,8 +2,6 @@
 bus; the library's side commits each group of messages to SQLite before it acknowledges them. A run has four times
 `count` messages."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 import tempfile

@@ -1,7 +1,5 @@
 """`tcp` against asyncio's streams: each message is framed by STX and ETX, and waits for its ACK."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import closing, suppress
 

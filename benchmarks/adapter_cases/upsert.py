@@ -2,8 +2,6 @@
 
 The rates are rows for each second of processor time."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import sqlite3

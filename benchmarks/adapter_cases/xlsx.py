@@ -1,8 +1,6 @@
 """The format `xlsx` against openpyxl, which reads, and xlsxwriter, which writes. The figures are rows a second of
 processor time. A workbook has ten rows of eight cells for each of `count`."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from datetime import date, timedelta

@@ -2,8 +2,6 @@
 
 The environment has BROKER, DROP and PGPASSWORD, as for the other products."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The floor of the jobs with waiting callers: a plain program on aiohttp, and on asyncpg for the lookup."""
 
-from __future__ import annotations
-
 import os
 import sys
 

@@ -4,8 +4,6 @@ All messages of one turn of the event loop share a commit, and get their AA afte
 delivered go with the next commit. The messages of a patient are sent one after the other. There is no journey, no
 check for repeats, no retry and no pruning. The environment has PORT and SINK, as for the other products."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sqlite3

@@ -1,7 +1,5 @@
 """The messages of the jobs that convert real documents, and what must come out."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable

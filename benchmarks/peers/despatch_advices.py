@@ -1,8 +1,6 @@
 """The messages and the table of the job `table_routing`: a despatch advice goes on unchanged, to the target that the
 table has for its receiver and its type."""
 
-from __future__ import annotations
-
 from functools import lru_cache
 from random import Random
 

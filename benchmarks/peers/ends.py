@@ -3,8 +3,6 @@
 They share the cores with the product, so they do as little as they can: requests are made before the clock starts, and
 what came is judged after it has stopped."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import AsyncIterator, Callable, Iterable

@@ -5,8 +5,6 @@
 The bus of that file runs with its own ingress, lanes and store. Only the broker is replaced: the source makes small
 orders, and the targets confirm at once."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import logging

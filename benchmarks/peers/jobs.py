@@ -1,7 +1,5 @@
 """The jobs that every product does: what goes in, and what must come out. Nothing here knows a product."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """Whether what came out is what had to: every message once, with the same values, in its place and order."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """The processor time and the memory of a product with all its processes, from /proc."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The products: where each is found on this machine, what it lacks, and how it is started for a job."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

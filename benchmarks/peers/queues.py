@@ -1,8 +1,6 @@
 """The broker's side of a job: queues that are new, filled, counted and emptied. It uses esb's AMQP client, because
 filling and emptying would otherwise take longer than the jobs."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import AsyncIterator, Sequence

@@ -6,8 +6,6 @@
 Products that are not installed are named and left out. Each run starts with an empty RabbitMQ, Kafka or PostgreSQL of
 the benchmark's own; the outputs of all are held against the same expectation."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import sys

@@ -1,7 +1,5 @@
 """PostgreSQL's side of a job: a table that is new, counted and read."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The figures of all products as one table, and the ratios of esb to the others as a second one."""
 
-from __future__ import annotations
-
 import platform
 import sqlite3
 import statistics

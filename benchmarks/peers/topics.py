@@ -1,7 +1,5 @@
 """Kafka's side of a job: topics that are new, filled, counted and read."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """One product at one job: fed, watched, killed, and asked for what it made."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import secrets

@@ -6,8 +6,6 @@ Both run at once, each with a server of its own, and get a quarter of the job's 
 between the turns, because idle planners end. A process that starts or ends during the turns is reported. Compare the
 rates only if both have as many processes."""
 
-from __future__ import annotations
-
 import argparse
 import statistics
 import sys

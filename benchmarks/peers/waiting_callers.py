@@ -8,8 +8,6 @@ table has medians of the runs. Its ratios are to the first product, within each 
 
 With `--against`, this esb takes turns only with the esb in the `.venv` of another checkout, which is then the first."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import itertools

@@ -1,7 +1,5 @@
 """Runs the years, and ends with 1 if an event has failed, the account does not balance, or something has grown."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import os

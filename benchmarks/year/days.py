@@ -1,7 +1,5 @@
 """The calendar. All weeks are equal, so that two of them can be compared."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 

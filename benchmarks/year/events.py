@@ -1,7 +1,5 @@
 """What happens to the bus beside its messages. An event checks its own effect, and raises Failure without it."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

@@ -1,7 +1,5 @@
 """The systems around the bus. The bus reaches each through a proxy, which an outage cuts."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections import Counter

@@ -1,7 +1,5 @@
 """Draws the samples as a small SVG, with one chart for each judged figure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from benchmarks.year.samples import Sample

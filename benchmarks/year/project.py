@@ -1,7 +1,5 @@
 """The files of the bus: 30 routes, their lookups, tables and secrets."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 

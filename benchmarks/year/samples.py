@@ -1,7 +1,5 @@
 """Measures the processes of the bus from outside, and its store in the newest backup."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """The running bus: its nodes, their admin API, and the clock that all their processes share."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import mmap

@@ -1,7 +1,5 @@
 """The senders, and the account of their messages. Each message has an id, and must reach exactly one partner."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

@@ -1,7 +1,5 @@
 """Compares the end of the run with its first tenth, and checks the account of messages."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from statistics import median

@@ -1,7 +1,5 @@
 """Generates `docs/reference/commands.md` from the commands: their help, arguments, options and examples."""
 
-from __future__ import annotations
-
 import inspect
 import sys
 from collections.abc import Iterator, Mapping

@@ -3,8 +3,6 @@
 A page asks for a block with `<!-- keys: source.file target.file -->` and `<!-- end -->`. The names are sections of
 words.toml, `login.KIND`, or `index` for the list of all parts."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,8 +1,6 @@
 """Generates the page of the plugin interface: its members from the code, their meanings and examples
 from plugin_words.toml."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 import re

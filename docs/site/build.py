@@ -2,8 +2,6 @@
 
 usage: build.py MANUAL OUTPUT   (the site is then in OUTPUT/html)"""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

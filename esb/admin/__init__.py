@@ -1,8 +1,6 @@
 """The admin API: operator commands over HTTP, for a running or a stopped bus. Begin with
 `endpoints/`, which lists every endpoint and its handler; `control_bus.py` has most of them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """The parts, jobs and tasks that the admin API adds to a bus."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial

@@ -1,7 +1,5 @@
 """The context of every handler of the admin API: the configuration, the store, and the bus where it runs."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from time import time

@@ -1,7 +1,5 @@
 """Converts times and bodies to and from their form in responses. The bus and the commands both use it."""
 
-from __future__ import annotations
-
 import base64
 from datetime import UTC, datetime
 from typing import Any, NotRequired, TypedDict

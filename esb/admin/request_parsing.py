@@ -1,7 +1,5 @@
 """Parses and checks the parameters of admin requests, and defines the errors for wrong ones."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterable, Mapping

@@ -1,7 +1,5 @@
 """Checks the texts and times of a request. Commands do so too, so this module imports no query of the store."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from datetime import UTC

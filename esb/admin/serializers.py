@@ -1,8 +1,6 @@
 """Converts rows of the store to the plain values of a response. Times have their offset, and hidden values are
 redacted."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Mapping
 from typing import Annotated, Any, NotRequired, Protocol, TypedDict

@@ -1,7 +1,5 @@
 """Access to a store: the open store of a running bus, or the store of a stopped one, opened for one request."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from collections.abc import Awaitable, Callable, Iterator

@@ -1,7 +1,5 @@
 """Reads a time that a person has typed without an offset."""
 
-from __future__ import annotations
-
 from datetime import datetime, tzinfo
 
 from esb.admin.request_values import BadRequest, parse_time

@@ -1,7 +1,5 @@
 """Signed assertions (RFC 7523): a JWT that proves the client, or that is itself the grant."""
 
-from __future__ import annotations
-
 import uuid
 import warnings
 from base64 import urlsafe_b64encode

@@ -1,7 +1,5 @@
 """The consent of a user: the authorization code flow with PKCE and a loopback redirect (RFC 7636 and 8252)."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import secrets

@@ -1,7 +1,5 @@
 """The login `login`: a request whose response gives a token, cookies or a CSRF value for the following requests."""
 
-from __future__ import annotations
-
 import asyncio
 import html
 import logging

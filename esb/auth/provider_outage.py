@@ -1,7 +1,5 @@
 """Remembers that the provider of a login has failed, so that its users do not each ask it and wait for it again."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final

@@ -1,7 +1,5 @@
 """Puts secrets into the texts of a login's request, and takes them out of its response."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final
 

@@ -3,8 +3,6 @@
 They do so in the same way as they renew the session of a login call.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`esb backup` and `esb restore`: copy the store, and put a copy back."""
 
-from __future__ import annotations
-
 import shutil
 import time
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Gives a command as much of the configuration as it needs to reach the bus, and reports errors in the files."""
 
-from __future__ import annotations
-
 import os
 import time
 from contextlib import suppress

@@ -2,8 +2,6 @@
 
 Only a stopped bus needs the whole configuration. So the loader, the store and asyncio are imported late."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """The everyday commands, and hints for habits of other tools."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Collection, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Loads the configuration and its plugins for a command."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

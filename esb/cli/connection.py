@@ -1,8 +1,6 @@
 """Sends one request to the admin API of a running bus. It uses `http.client`, because importing aiohttp takes longer
 than the rest of a command."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

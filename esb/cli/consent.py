@@ -1,7 +1,5 @@
 """`consent`: gets the first refresh token of a login through the browser."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

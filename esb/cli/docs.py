@@ -1,7 +1,5 @@
 """`esb docs`: shows and searches the manual in the terminal."""
 
-from __future__ import annotations
-
 import difflib
 import os
 import re

@@ -1,7 +1,5 @@
 """`esb doctor`: checks the machine, the configuration, the stores, the broker, the nodes, the targets and safety."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import resource

@@ -1,7 +1,5 @@
 """Stops a running bus in an orderly way when it gets SIGHUP."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import signal

@@ -1,7 +1,5 @@
 """`esb help`: the everyday commands, all commands, or the options of one."""
 
-from __future__ import annotations
-
 import click
 
 from esb.cli import COMMANDS, GROUPS

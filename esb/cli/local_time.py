@@ -1,7 +1,5 @@
 """Reads typed times, and formats times in `[bus] time_zone` and as ages. The API and `--json` keep UTC."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Mapping

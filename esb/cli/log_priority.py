@@ -1,7 +1,5 @@
 """Gives lines on standard error their priority in the systemd journal, by the prefix of sd-daemon(3)."""
 
-from __future__ import annotations
-
 import logging
 import os
 import sys

@@ -6,8 +6,6 @@ Code names the subject of a JSON log line with `extra=`, by the keys of `FIELDS`
 the text of a sender.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os

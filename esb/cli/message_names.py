@@ -1,7 +1,5 @@
 """Names messages by their business keys in the output for a person. Lists in a pipe have no names."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Handles requests to a stopped bus: they run on its store, or on the stores of all workers."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import suppress

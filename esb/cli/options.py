@@ -1,7 +1,5 @@
 """Options that several commands share: `-f --env --json --headers --all-nodes --unmask --header`."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Prints responses, tables, explanations and errors; shared by the commands."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """`esb run`: starts the bus, or the supervisor of several workers."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

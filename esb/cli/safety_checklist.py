@@ -1,7 +1,5 @@
 """The checklist for a safe installation. docs/tasks/security.md explains each item."""
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Iterable, Iterator, Mapping

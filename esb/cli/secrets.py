@@ -1,7 +1,5 @@
 """`esb key` and `esb secrets`: create API keys, and list secrets without their values."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import TypedDict
 

@@ -1,7 +1,5 @@
 """`esb send`: sends a file into a route."""
 
-from __future__ import annotations
-
 import base64
 from collections import Counter
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Prints bodies: the output of each step, the request of a delivery, and the target's response."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 

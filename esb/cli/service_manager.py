@@ -1,7 +1,5 @@
 """Tells the service manager how the bus is doing, by the protocol of sd_notify(3)."""
 
-from __future__ import annotations
-
 import os
 import socket
 import threading

@@ -1,7 +1,5 @@
 """The line about a running bus that `systemctl status` shows."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable

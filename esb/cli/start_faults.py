@@ -4,8 +4,6 @@ Without a manager, `esb run` ends with 2 for a missing secret as for a wrong con
 bus that ends with 2, so under a manager a fault that can pass by itself has a code of its own.
 """
 
-from __future__ import annotations
-
 import errno
 import glob
 import os

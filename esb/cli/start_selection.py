@@ -1,7 +1,5 @@
 """Selects the configuration for `esb run`: the files on disk, or else the last good one."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -1,8 +1,6 @@
 """The only place where commands write text. Control characters and direction marks are escaped, so that the data of a
 sender can neither control the terminal nor imitate a line of esb."""
 
-from __future__ import annotations
-
 import getpass
 import json
 import logging

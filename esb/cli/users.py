@@ -1,7 +1,5 @@
 """`user`: makes the keys and password hashes of `[user.NAME]`."""
 
-from __future__ import annotations
-
 import sys
 from typing import Final
 

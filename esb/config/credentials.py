@@ -1,7 +1,5 @@
 """The keys and passwords of `[user.NAME]`: makes their hashes, and compares with them."""
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import re

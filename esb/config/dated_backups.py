@@ -1,7 +1,5 @@
 """The folders of `esb backup`, and the dated ones of `--keep`, for the command and for the bus."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from contextlib import suppress

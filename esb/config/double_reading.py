@@ -4,8 +4,6 @@ twice.
 A node that loses the broker goes on reading, while another node takes the source over. Only a home node prevents that.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec import Struct

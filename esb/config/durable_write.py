@@ -1,7 +1,5 @@
 """Writes files so that they survive a crash, and locks them against other processes."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

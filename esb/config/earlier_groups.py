@@ -2,8 +2,6 @@
 The stores of those versions rely on these results: never change one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from esb.config.model import Config

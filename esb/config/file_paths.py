@@ -1,8 +1,6 @@
 """Finds the files of a configuration and its data folder, and reads the keys that are needed before loading. Every
 command imports this module, so it imports neither the model nor a plugin."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable, Iterator, Mapping

@@ -4,8 +4,6 @@ A group has one name in all workers and nodes. So each bus derives a key of its 
 the lowest one that they receive.
 """
 
-from __future__ import annotations
-
 import hmac
 from contextlib import suppress
 from pathlib import Path

@@ -2,8 +2,6 @@
 of that field, which only the table's own page shows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec import Struct

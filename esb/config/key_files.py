@@ -1,7 +1,5 @@
 """Reads and checks files of API keys (`[auth.NAME] api-key`)."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import suppress

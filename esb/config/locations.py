@@ -1,7 +1,5 @@
 """Compares a configuration with its files on disk, and keeps snapshots of configurations that ran."""
 
-from __future__ import annotations
-
 import hashlib
 import shutil
 from collections.abc import Collection, Mapping

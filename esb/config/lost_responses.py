@@ -1,7 +1,5 @@
 """Decides for each target what follows a lost response, from its own keys and from `[defaults]`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, Final
 

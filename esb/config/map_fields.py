@@ -1,7 +1,5 @@
 """The entries of a `[map.NAME]`: fields, named values and copied objects, each with its path and its kind of value."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Literal
 

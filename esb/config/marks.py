@@ -1,7 +1,5 @@
 """Reads the comments `# GUESS path: reason` and `# GAP path: reason` of a map that is not finished."""
 
-from __future__ import annotations
-
 import re
 from typing import Final, Literal
 

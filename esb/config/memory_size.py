@@ -2,8 +2,6 @@
 
 To measure it would take longer than to load it. The constants are measured averages."""
 
-from __future__ import annotations
-
 from itertools import islice
 from typing import Final
 

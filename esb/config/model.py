@@ -3,8 +3,6 @@
 The loader builds it from `routes.toml`, and the higher layers read it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from functools import cached_property
 from pathlib import Path

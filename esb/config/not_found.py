@@ -1,7 +1,5 @@
 """Whether the configuration has its own rule for a 404, which then stays a rejection even if a step has `miss`."""
 
-from __future__ import annotations
-
 from esb.config.model import Config
 from esb.config.specs.routes import RouteSpec
 from esb.config.ways import requests_of

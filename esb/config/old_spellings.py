@@ -3,8 +3,6 @@
 The old keys of `routes.toml` are in `sections/files/former_keys.py`, because stored configurations still have them.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 OLD_COMMANDS: Final = ("dead", "parked", "quarantine")

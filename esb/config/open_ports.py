@@ -1,7 +1,5 @@
 """Finds the sources that other machines can reach."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import NamedTuple

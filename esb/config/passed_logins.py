@@ -3,8 +3,6 @@
 The question of `ask_first` is left out everywhere: it is a request of the bus, and not of the caller.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Final

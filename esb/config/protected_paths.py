@@ -1,7 +1,5 @@
 """Finds the fields that steps tokenize, encrypt, hash or decrypt. A key that reads such a field is a hidden value."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final

@@ -1,8 +1,6 @@
 """Pseudonyms for hidden values, such as `pii:7f3a9c01`. The same value always has the same pseudonym, so that an
 operator sees which messages are of one customer."""
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import json

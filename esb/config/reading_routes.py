@@ -3,8 +3,6 @@
 Such a request is worth nothing once its caller has gone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from itertools import dropwhile
 from typing import Any, Final

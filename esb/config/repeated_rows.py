@@ -1,7 +1,5 @@
 """Finds the targets that get the rows of a file twice when its sender sends it again."""
 
-from __future__ import annotations
-
 import math
 import re
 from typing import Final

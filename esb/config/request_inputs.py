@@ -1,7 +1,5 @@
 """Finds the headers and the fields of `source` that can choose the response to a step's request."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from fnmatch import fnmatchcase

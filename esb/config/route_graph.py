@@ -1,7 +1,5 @@
 """The ways from route to route. Every walk over the routes of a configuration uses this graph."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cached_property
 from typing import Final, Literal, get_args

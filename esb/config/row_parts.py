@@ -1,7 +1,5 @@
 """Decides which targets of a route get the rows of its split in parts of many."""
 
-from __future__ import annotations
-
 from esb.config.model import Config
 from esb.config.sections.part_keys import find_split, has_order, part_size
 from esb.config.specs.routes import RouteSpec

@@ -1,7 +1,5 @@
 """Rules that a valid configuration must pass too. Features give them through the hook `esb_check`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 The rows are not in the store, because the loader needs them before the store is open.
 """
 
-from __future__ import annotations
-
 import fcntl
 import shutil
 import threading

@@ -2,8 +2,6 @@
 encrypted as one value.
 """
 
-from __future__ import annotations
-
 import fcntl
 from contextlib import ExitStack, suppress
 from pathlib import Path

@@ -1,8 +1,6 @@
 """Finds the properties of a broker's messages that a route does not pass on: the reply address and the correlation
 id."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from fnmatch import fnmatchcase

@@ -3,8 +3,6 @@
 Many commands know only the folder of a store. The loader notes each configuration here, so that they find its key.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import lru_cache, partial

@@ -4,8 +4,6 @@ was read-only, and those that a deployed file lacks.
 The loader reads them from the data folder, because it runs before the store is open.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping
 from contextlib import suppress

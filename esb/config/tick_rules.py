@@ -3,8 +3,6 @@
 Work that depends on the time of its tick stands for a period of its own, and is never left out.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 from typing import Any, Final, Literal

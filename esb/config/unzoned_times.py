@@ -1,7 +1,5 @@
 """Finds the routes that may get times from a database whose zone is not named."""
 
-from __future__ import annotations
-
 from esb.config.model import Config
 from esb.config.route_graph import RouteGraph
 from esb.config.specs.routes import RouteSpec

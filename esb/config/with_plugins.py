@@ -1,7 +1,5 @@
 """Loads the plugins of a configuration, and the last configuration that ran with its plugins."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Whether a request may change another system. A release does not repeat such a request after it has succeeded."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from esb.config.model import Config

@@ -1,7 +1,5 @@
 """Adds the differences that a canary makes to the impact of a change."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Sequence
 from pathlib import Path

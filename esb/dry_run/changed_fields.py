@@ -1,7 +1,5 @@
 """Names the fields in which two bodies differ, for people who may not see their values."""
 
-from __future__ import annotations
-
 import re
 from functools import cached_property
 from typing import Final

@@ -1,7 +1,5 @@
 """Describes where a planned message ends: at its targets, or in a final state. Equal ends get equal words. Pure."""
 
-from __future__ import annotations
-
 import re
 from textwrap import shorten
 from typing import Final

@@ -1,7 +1,5 @@
 """Finds all differences between two plans of one message, and what they mean for each target. Pure."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial

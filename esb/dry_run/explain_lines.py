@@ -1,7 +1,5 @@
 """Writes the lines of `esb explain`: one for each planning event, with secret values masked."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from decimal import Decimal
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The findings of `esb explain` about fields: unused ones, misspelt names, and loops without a list."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final

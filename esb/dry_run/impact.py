@@ -1,7 +1,5 @@
 """Plans recent messages with two configurations and counts the differences. Used by `esb plan` and by canaries."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sqlite3

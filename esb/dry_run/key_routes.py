@@ -3,8 +3,6 @@
 A message with a wrong price passes such a reduced route, and its plan shows which article it would have overwritten.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Final

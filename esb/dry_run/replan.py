@@ -1,7 +1,5 @@
 """Plans stored messages again with any configuration, through all staged steps. Nothing is stored or sent."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Any

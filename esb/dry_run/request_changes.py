@@ -1,7 +1,5 @@
 """Compares two requests that targets have built. Plans and replays share this rule."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from urllib.parse import unquote
 

@@ -1,7 +1,5 @@
 """Finds the format of the body that a target gets, so that it can be read again and compared."""
 
-from __future__ import annotations
-
 from codecs import BOM_UTF8
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress

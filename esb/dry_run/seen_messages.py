@@ -3,8 +3,6 @@
 Only the steps can open every body and lookup.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from esb.engine.routing.compiled_route import CompiledStep

@@ -1,7 +1,5 @@
 """Reads the result that a message really had, as a plan that can be compared with a new plan of that message."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence

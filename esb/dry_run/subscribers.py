@@ -2,8 +2,6 @@
 
 A comparison finds the subscribers that would fail. It does not compare their deliveries, and says so."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping

@@ -1,8 +1,6 @@
 """Finds the stored messages that no plan of another message makes again: responses, copies of dead letters, and the
 results of aggregations. A comparison takes them from the store."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import Collection

@@ -3,8 +3,6 @@
 Deliveries have only the values of the placeholders, and not the text around them, so the templates are filled here.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from esb.config.specs.targets import TargetSpec

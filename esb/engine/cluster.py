@@ -3,8 +3,6 @@
 `standalone.py` has the parts of a bus that runs alone. Features replace them through `Slots.join_cluster`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager

@@ -3,8 +3,6 @@
 Each of them keeps the pause of its connection apart from its own pause, so that ending one does not end the other.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Starts and stops the lanes. A target's new lane starts when its old lane has finished its running deliveries."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Runs the periodic jobs of a bus: pruning, figures, digests, and polling for rows that came without a notification."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Mapping
 

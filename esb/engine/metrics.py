@@ -1,7 +1,5 @@
 """Counters of the running bus: the interface for exporters."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Protocol
 

@@ -1,7 +1,5 @@
 """Targets and routes that an operator, the configuration or the bus has paused. Pauses survive a restart."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

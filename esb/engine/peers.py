@@ -1,7 +1,5 @@
 """The messages between the processes of one bus: actions that apply to all of them, and requests with replies."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

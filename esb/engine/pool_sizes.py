@@ -1,7 +1,5 @@
 """Gives the pools of a bus the sizes that its configuration states."""
 
-from __future__ import annotations
-
 from esb.config.model import Config
 from esb.config.sections.targets import DEFAULT_CONCURRENCY
 from esb.engine.ingress.source_runner import sources_of

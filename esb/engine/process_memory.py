@@ -4,8 +4,6 @@ A full collection over a configuration of 500 routes holds the event loop for 0.
 keeps small blocks for ever, for example after a large XML document, and from SQLite's cache.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import gc

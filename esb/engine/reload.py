@@ -2,8 +2,6 @@
 replaces them, then the old parts are closed. Each message is planned by one configuration only, whose hash is stored
 with it."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The configuration that a bus runs."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from esb.config.model import Config

@@ -3,8 +3,6 @@
 Each slot is read once, when the bus, a source or a lane is built. So an empty slot costs a message nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import TypeVar
 

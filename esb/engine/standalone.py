@@ -1,7 +1,5 @@
 """The cluster of a bus that runs alone. `cluster.py` and `peers.py` describe the methods."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Connects the known documents of a running bus with its store and its waivers."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection
 from contextlib import suppress

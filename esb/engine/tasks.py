@@ -1,7 +1,5 @@
 """The background tasks of a bus. A task that fails ends the bus: none stops unnoticed."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Coroutine
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Compares what expressions read with an actual body, to find names that it lacks and fields that nothing uses."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Any, Final, NamedTuple

@@ -1,7 +1,5 @@
 """Finds the constant field paths by which an expression reads the body. It uses no field outside of them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, Final
 

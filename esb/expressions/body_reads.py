@@ -3,8 +3,6 @@
 This is a static data-flow analysis. A path has no indexes, so the items of a list have the path of their list.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import reduce

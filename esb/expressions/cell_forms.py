@@ -1,7 +1,5 @@
 """Finds the form of a number or a date that has exactly one reading, and the option that would declare it."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from functools import lru_cache

@@ -4,8 +4,6 @@ An absent name that is known to be optional leaves nothing undecided. An empty v
 In `<` and `>` it leaves a case undecided only if 0 would give another result.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Turns an exception of a generated function into an ExpressionError with text, place and advice."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress

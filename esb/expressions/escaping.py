@@ -1,7 +1,5 @@
 """Formats a value for a template, and escapes it for a URL, a header, HTML, a file name or a topic."""
 
-from __future__ import annotations
-
 import html
 import json
 import re

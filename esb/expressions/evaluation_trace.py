@@ -3,8 +3,6 @@
 The leaves are evaluated again (`trace_evaluation`), or read from the bits that were recorded (`deciding_leaves`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any, Protocol
 

@@ -1,7 +1,5 @@
 """Rewrites an expression that has met a list where it reads one item, so that it takes all items or the first. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from itertools import count

@@ -2,8 +2,6 @@
 only when a name is missing.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from esb.errors import ExpressionError, MissingField

@@ -1,7 +1,5 @@
 """The one meaning of "no value" in expressions: absent, null, nil, empty or blank."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

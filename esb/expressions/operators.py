@@ -1,7 +1,5 @@
 """The operators: 64-bit whole numbers with range errors, exact decimals, comparisons across number types."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable, Mapping
 from datetime import date, datetime, timedelta

@@ -3,8 +3,6 @@
 As for an error, the number of the generated line tells the part. So a value without a guess pays nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from inspect import currentframe
 from types import FrameType

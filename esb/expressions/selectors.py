@@ -1,8 +1,6 @@
 """Selectors in the paths of expressions: `Order[*].Product[*]`, `Party[@role=BY].Name`. Finds them in a tree, and
 follows their steps through a message."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from itertools import chain
 from operator import is_

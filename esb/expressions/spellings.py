@@ -1,7 +1,5 @@
 """Reads the value that a text of a message spells: a number, true or false, a day or a time."""
 
-from __future__ import annotations
-
 import re
 from datetime import date, datetime, tzinfo
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """`+` and `-` of days, timestamps and durations."""
 
-from __future__ import annotations
-
 from datetime import UTC, date, datetime, timedelta, tzinfo
 from typing import Any, Final
 

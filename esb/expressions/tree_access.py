@@ -1,7 +1,5 @@
 """Access to fields, items and loop elements of a tree, called by generated code."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from datetime import date
 from decimal import Decimal

@@ -4,8 +4,6 @@ A delivery stores one text for each placeholder, without the name of its paramet
 `[ ]` stands for no value. An escaped value has no blank, so it cannot look like that, and no URL with one is sent.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Calculates with the values of a message: exactly, whether a number is written 100, 100.0, 1e2 or as a text."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import date, datetime, timedelta
 from decimal import Decimal

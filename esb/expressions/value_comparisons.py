@@ -1,7 +1,5 @@
 """Compares the values of a message by what they mean, however they are spelt: `==`, `in`, `<` and sorting."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping, Sequence
 from datetime import date, datetime, time

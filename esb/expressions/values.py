@@ -1,7 +1,5 @@
 """Value types that Python lacks, and the names of all types: in CEL and in messages."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import UTC, date, datetime, timedelta, tzinfo
 from decimal import Decimal

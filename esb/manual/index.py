@@ -1,7 +1,5 @@
 """The index of the search: each section with its stems, keywords and weight, and the usual words of the glossary."""
 
-from __future__ import annotations
-
 import posixpath
 import re
 import tomllib

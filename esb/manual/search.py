@@ -2,8 +2,6 @@
 
 The site has no Python. `docs/site/search.js` has the same ranking, and a test compares their hits."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections import Counter, defaultdict

@@ -1,7 +1,5 @@
 """The sections of a page of the manual, as text without markup."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Sequence

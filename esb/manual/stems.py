@@ -1,7 +1,5 @@
 """The stems of English words. The rules are data, so that the site's script applies the same ones."""
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from typing import Final

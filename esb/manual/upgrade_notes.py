@@ -5,8 +5,6 @@ comma separates alternatives. `a.b` is a key `b` anywhere below a key `a`. `a=te
 and `=text` finds it in any value. A word of `SEARCHES`, such as `@otherwise`, finds settings that keys alone cannot
 describe. A row without a condition applies to everybody."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final, TypedDict

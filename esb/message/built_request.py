@@ -1,7 +1,5 @@
 """The request of a target that sends something other than the body of its delivery."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -4,8 +4,6 @@ In the core and in components with the trait `pure`, such state is a `Tally`, or
 that changes no result needs neither.
 """
 
-from __future__ import annotations
-
 from contextvars import ContextVar
 from typing import Final, Protocol, TypeVar
 

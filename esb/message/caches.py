@@ -3,8 +3,6 @@
 A count alone bounds nothing when a sender or a table decides how large an entry is.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 import threading

@@ -1,7 +1,5 @@
 """The rules for a request that belongs to its caller, because it only reads or is passed on. Pure functions."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence

@@ -4,8 +4,6 @@ A reason is a text for people, and users word many of them. So no decision reads
 Releases up to 0.3 stored and sent only the text. `derive_facts` is the one function that reads their sentences.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from typing import Final, Literal, NamedTuple, get_args

@@ -4,8 +4,6 @@ values and the values of several keys can be in one place while they are convert
 `seal` uses AES-256-GCM. `index` uses AES-SIV: equal texts give equal values, which a database can compare.
 """
 
-from __future__ import annotations
-
 import os
 from binascii import a2b_base64, b2a_base64
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Ties the guesses of a target to the deliveries that it is about to write."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from functools import partial
 from typing import Any, TypeVar

@@ -4,8 +4,6 @@ Stored doubts, notices and reasons have only the `meaning` of their guess, so a 
 Names are part of users' configurations: never change one, and keep the former words when you reword a meaning.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final

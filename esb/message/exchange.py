@@ -1,7 +1,5 @@
 """An adapter's record of one attempt, from which `esb trace` shows the request and the response."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """Parses headers that are typed on the command line or in the page."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import Final

@@ -1,7 +1,5 @@
 """Converts the headers and media types from a plugin or a step to strings, which the store and all protocols need."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from datetime import date, timedelta

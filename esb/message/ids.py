@@ -1,8 +1,6 @@
 """Message ids (RFC 9562): UUIDv7 for accepted messages, UUIDv8 of a SHA-256 for ids that are derived from other values
 and must be the same when the work is repeated."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

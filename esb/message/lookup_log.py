@@ -1,7 +1,5 @@
 """The record of the rows from databases that a message has used."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final, Protocol
 

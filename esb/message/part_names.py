@@ -4,8 +4,6 @@ The stored name is its first name: the engine, the store and the broker use it. 
 configuration: people, steps and expressions use it.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from functools import cached_property

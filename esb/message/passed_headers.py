@@ -1,8 +1,6 @@
 """The option `pass_headers` of targets. The headers of a message are texts with names in lower case. Where a
 configuration passes headers on, one more header keeps their first names and their types, and no value."""
 
-from __future__ import annotations
-
 import logging
 import re
 from base64 import b64decode

@@ -1,7 +1,5 @@
 """Compiles `.proto` texts in this process, with the compiler in the package grpcio-tools."""
 
-from __future__ import annotations
-
 import base64
 import os
 import re

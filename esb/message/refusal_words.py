@@ -1,8 +1,6 @@
 """The words of a target in the reason of a refusal. They are quoted, so that a user who may not see payloads does not
 get them. Pure functions."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from typing import Final

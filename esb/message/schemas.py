@@ -1,7 +1,5 @@
 """A schema with the schemas that it refers to, as a schema registry has it, and its form as files."""
 
-from __future__ import annotations
-
 import codecs
 import posixpath
 import re

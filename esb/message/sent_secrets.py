@@ -1,7 +1,5 @@
 """The secrets that one request carries in its address, its headers or its body."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

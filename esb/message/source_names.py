@@ -3,8 +3,6 @@
 They count in the order in which the sources have joined the route (`esb.engine.register`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Any
 

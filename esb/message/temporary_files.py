@@ -5,8 +5,6 @@ files are not encrypted. Its owner holds a lock in it, which the kernel releases
 could not tell the dead from the living, because containers that share a volume have the same ones.
 """
 
-from __future__ import annotations
-
 import ctypes
 import fcntl
 import os

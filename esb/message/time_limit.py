@@ -1,7 +1,5 @@
 """The time limit of a step as its own thread sees it. `esb/plugin/watchdog.py` enforces the limit."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager

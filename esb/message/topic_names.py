@@ -1,7 +1,5 @@
 """Topic names and subscription patterns: words separated by dots, as in AMQP topic exchanges."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The rule that data which has vanished is not believed."""
 
-from __future__ import annotations
-
 
 def has_vanished(left: int, before: int = 0) -> bool:
     """Whether a whole list with `left` rows, in place of one with `before` rows, needs the consent of an operator.

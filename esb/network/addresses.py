@@ -1,7 +1,5 @@
 """Parses the addresses of the configuration: `HOST:PORT`."""
 
-from __future__ import annotations
-
 import re
 from ipaddress import ip_address
 from typing import Final

@@ -1,7 +1,5 @@
 """The part of a broker's source that an adapter writes. `consumer.py` runs it."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Generic, TypeVar

@@ -4,8 +4,6 @@ fails.
 A *use* is a source, target or lookup that borrows from a pool.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

@@ -1,7 +1,5 @@
 """The `Component` of a source with `PortOptions`, and of a target with `PoolOptions`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 from typing import Any, TypeVar

@@ -1,7 +1,5 @@
 """One connection of a framed protocol, over TCP, TLS or any other transport of asyncio."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections import deque

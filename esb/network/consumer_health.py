@@ -1,7 +1,5 @@
 """The health of a connected consumer: items that it cannot read, and a session that gets none although some wait."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final

@@ -1,7 +1,5 @@
 """Opens a connection, and says why it could not be opened."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

@@ -4,8 +4,6 @@ The list belongs to the process, not to a `Context`: it cannot change while the 
 threads of libraries and in code that has no context.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Iterator, Sequence

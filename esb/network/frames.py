@@ -1,7 +1,5 @@
 """The framing of messages in a stream of bytes, and the buffer that finds them. This module does no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, Literal
 

@@ -1,7 +1,5 @@
 """A connection to a directory (LDAP, RFC 4511), always with TLS. All calls block. It needs the extra ldap."""
 
-from __future__ import annotations
-
 import ssl
 import warnings
 from collections.abc import Iterator

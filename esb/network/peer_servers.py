@@ -1,7 +1,5 @@
 """Servers for the peer of a `Sample`, on a free port of the loopback. Each can be stopped and started again."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import socket

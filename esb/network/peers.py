@@ -1,7 +1,5 @@
 """Stand-ins for the other side of a framed protocol, for the `Sample` of a component."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import AsyncIterator, Callable, Mapping

@@ -1,7 +1,5 @@
 """Reads keys and certificates in PEM (RFC 7468), whatever stands around their blocks."""
 
-from __future__ import annotations
-
 import calendar
 import re
 import time

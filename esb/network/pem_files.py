@@ -1,7 +1,5 @@
 """Loads PEM files into a TLS context, through the same reader as all other keys and certificates."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Iterator
 from contextlib import contextmanager

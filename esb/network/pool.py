@@ -1,7 +1,5 @@
 """The connections of a target: each carries one message at a time, and is reused until it fails."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence

@@ -1,7 +1,5 @@
 """The fair shares of a connection pool, so that none of its sources, targets and lookups starves the others."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

@@ -1,7 +1,5 @@
 """Confluent's framing for codecs: a zero byte, the id of the schema in four bytes, then the record."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable
 from functools import lru_cache, partial

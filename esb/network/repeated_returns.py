@@ -1,7 +1,5 @@
 """Counts how often the ends of a consumer's connections have returned the same items to a broker that counts too."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from esb.clock import Clock

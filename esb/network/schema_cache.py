@@ -4,8 +4,6 @@ A missing answer is fetched by a thread of its own. Planning in a thread waits f
 `NotReady` with the pending request, and is repeated when that has ended.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

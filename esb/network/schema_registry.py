@@ -1,7 +1,5 @@
 """A blocking client for a schema registry with Confluent's API."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Iterator, Mapping, Sequence

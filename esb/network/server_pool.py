@@ -4,8 +4,6 @@ It decides who gets a connection next, and when another one may be opened. A *us
 *client* is an open connection, and a *claim* is a request for one. A *slot* holds one client, or the right to open it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

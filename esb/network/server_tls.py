@@ -1,7 +1,5 @@
 """The certificate of a listener: reloads changed files, and warns before it expires."""
 
-from __future__ import annotations
-
 import logging
 import ssl
 import time

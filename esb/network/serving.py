@@ -1,7 +1,5 @@
 """Sources of framed protocols: one that listens on a port, and one that dials its peer in order to receive."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Collection

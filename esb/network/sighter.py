@@ -1,7 +1,5 @@
 """Describes the arrivals of a broker's messages that have no id, so that the store recognises those that return."""
 
-from __future__ import annotations
-
 import hashlib
 import secrets
 from collections.abc import Callable

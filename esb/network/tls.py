@@ -1,7 +1,5 @@
 """The option `tls = { ... }` of a source or target, and the TLS context of every client."""
 
-from __future__ import annotations
-
 import ssl
 from contextlib import nullcontext
 from functools import lru_cache

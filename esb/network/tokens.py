@@ -1,7 +1,5 @@
 """Access tokens for adapters that have no HTTP client, such as those for mail."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 import time

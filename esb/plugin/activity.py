@@ -3,8 +3,6 @@
 Only a delivery that was under way in two crashes is watched, so that other deliveries pay nothing.
 """
 
-from __future__ import annotations
-
 import asyncio
 import faulthandler
 import os

@@ -3,8 +3,6 @@
 Begin with `open_component`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import threading

@@ -1,7 +1,5 @@
 """The login of a sender: the credentials of a request, and the caller that they prove."""
 
-from __future__ import annotations
-
 from base64 import b64decode
 from collections.abc import Awaitable, Callable, Mapping
 from ipaddress import ip_address

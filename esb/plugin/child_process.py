@@ -1,7 +1,5 @@
 """Starts a Python process that works for the bus and never outlives it."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import signal

@@ -1,7 +1,5 @@
 """The interfaces of a codec, which reads and writes a format."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Any, Protocol, runtime_checkable
 

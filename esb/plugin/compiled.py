@@ -1,7 +1,5 @@
 """Compiled expressions and templates, as components see them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Protocol
 

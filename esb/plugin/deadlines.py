@@ -1,7 +1,5 @@
 """The timeouts of attempts. They stand still while an adapter waits for a client of a pool, or for a blocked broker."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Reads the expiration that a message states."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from datetime import datetime, timedelta
 from typing import Final

@@ -3,8 +3,6 @@
 A hint names the libraries and never esb with an extra: on PyPI the name `esb` belongs to another project.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

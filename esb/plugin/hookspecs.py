@@ -1,7 +1,5 @@
 """The hooks of a plugin. They are called once, when the configuration is loaded; they are never async."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, TypeVar
 

@@ -1,7 +1,5 @@
 """Remembers the good documents of each partner, as the evidence for `esb.message.trees.expected_documents`."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 import threading

@@ -1,7 +1,5 @@
 """Finds and imports the plugins in the folder `[bus] plugins`: files, and folders with an `__init__.py`."""
 
-from __future__ import annotations
-
 import hashlib
 import importlib
 import importlib.abc

@@ -4,8 +4,6 @@ Such unmarked code may use an object that belongs to one thread, such as a conne
 called whenever it is opened or called, so the bus needs no list of the routes that use it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar

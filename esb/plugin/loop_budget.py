@@ -1,7 +1,5 @@
 """Finds a call that computes on the event loop for longer than its budget, and decides whether it may be given up."""
 
-from __future__ import annotations
-
 import gc
 import threading
 import time

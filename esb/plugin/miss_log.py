@@ -1,7 +1,5 @@
 """Logs the paths of a step that reach nothing, and holds a message that seems to have their fields elsewhere."""
 
-from __future__ import annotations
-
 import logging
 from collections import Counter
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Tells a folder whose share is not mounted from one that is only empty or deleted."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from pathlib import Path

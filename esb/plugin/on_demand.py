@@ -1,7 +1,5 @@
 """Imports a shipped plugin when one of its components is used. A bus uses few of them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import cache
 from importlib import import_module

@@ -4,8 +4,6 @@ They are quantities such as "2s", "5MB", "50/s" and "20%", expressions, template
 `decode_option` converts a value of the configuration to any of them.
 """
 
-from __future__ import annotations
-
 import codecs
 import json
 import re

@@ -5,8 +5,6 @@ very object that it got, or when a message has the same text at the same path ag
 itself has no type. Begin with `_call_plugin` and `_call_esb`, the two directions of a call.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextvars import ContextVar
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Clocks that leave out the wait for a processor, so that a busy machine makes esb slower but causes no timeouts."""
 
-from __future__ import annotations
-
 import os
 import threading
 import time

@@ -1,7 +1,5 @@
 """Observes whether a polling source makes progress, because a poll that hangs cannot report that itself."""
 
-from __future__ import annotations
-
 import math
 import threading
 import time

@@ -4,8 +4,6 @@ Begin with `load_plugins`. It turns each `Candidate` into a `PluginFile`, and re
 components.
 """
 
-from __future__ import annotations
-
 import importlib
 import importlib.util
 import pkgutil

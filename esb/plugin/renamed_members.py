@@ -1,7 +1,5 @@
 """Refuses an object of a plugin that has a member under its former name, which the bus would never look at."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Collection, Mapping
 from functools import partial

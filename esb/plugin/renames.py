@@ -1,7 +1,5 @@
 """The members of the plugin interface that esb 2.0 has under another name only, for the errors that name it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The rules for the headers that a configuration gives to a reply."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from typing import Any, Final

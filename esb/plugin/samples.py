@@ -1,7 +1,5 @@
 """The sample of a component for `esb plugin check`: a message, and a stand-in for its peer."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping, Sequence

@@ -3,8 +3,6 @@
 A secret is read for each use, but a plugin may wait for the network. So the value is kept, and renewed in a thread.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import threading

@@ -1,7 +1,5 @@
 """The facts by which esb recognises a broker's message that has no id of its own."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec import Struct

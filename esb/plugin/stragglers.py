@@ -1,7 +1,5 @@
 """Abandons plugin code that ignores its cancellation, so that it holds up neither a lane nor the end of the bus."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import defaultdict

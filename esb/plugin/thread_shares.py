@@ -4,8 +4,6 @@ In asyncio's own pool a few calls that hang, for example on a lost mount, would 
 `esb run` makes this the default executor of its loop. The loop of a test keeps its own.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 import time

@@ -1,7 +1,5 @@
 """Measures the time of a call that counts against `step_timeout`. `watchdog.py` enforces that limit."""
 
-from __future__ import annotations
-
 import time
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 Such an attempt has sent nothing, so a crash during the wait leaves no unknown outcome.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Collects the components and functions of one plugin and checks them. Every error names the plugin."""
 
-from __future__ import annotations
-
 import inspect
 import re
 from collections.abc import Callable, Collection, Mapping

@@ -3,8 +3,6 @@
 Begin with `Watchdog.guard`. A signal interrupts code on the event loop, and `raise_in_thread` interrupts other threads.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import logging

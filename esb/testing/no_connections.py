@@ -1,7 +1,5 @@
 """Keeps a plugin under check from reaching the real system that its example names."""
 
-from __future__ import annotations
-
 import errno
 import ipaddress
 import socket

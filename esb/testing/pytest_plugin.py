@@ -8,8 +8,6 @@ Example:
 name, `clock` is the virtual clock that `bus.advance(seconds)` moves, `peer` is an HTTP server with scripted statuses.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable, Iterator, Mapping

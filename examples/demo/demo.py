@@ -2,8 +2,6 @@
 running, and `make demo-rabbit` runs it on RabbitMQ. It uses the shipped routes.toml, with free ports, in a folder of
 its own. It prints fewer than 40 lines, and ends with an error when a result is not as it says."""
 
-from __future__ import annotations
-
 import csv
 import http.client
 import json

@@ -3,8 +3,6 @@
 usage: targets.py SHOP_PORT LEDGER_PORT [HOST]   (a port 0: not that one; GET /taken answers what was taken; the shop
 says 422 to customer "unknown" until POST /learn, and again after POST /forget)"""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

@@ -1,7 +1,5 @@
 """Runs routes.toml in a real bus with stand-ins for the scale, the database and the MES, and checks the result."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Runs the hospital end to end on the loopback, with stand-ins for all other systems, and checks what they get."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

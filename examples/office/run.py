@@ -1,7 +1,5 @@
 """Runs the office end to end on the loopback, with stand-ins for all other systems, and checks what they get."""
 
-from __future__ import annotations
-
 import asyncio
 import hmac
 import json

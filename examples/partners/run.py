@@ -1,7 +1,5 @@
 """Runs the mill with three partners on the loopback: each sends an order, and gets its acknowledgement and invoice."""
 
-from __future__ import annotations
-
 import asyncio
 import hmac
 import json

@@ -1,8 +1,6 @@
 """Runs the example in a temporary folder, with stand-ins for the retailer's SFTP server and for the warehouse on free
 ports of 127.0.0.1. Ends with 1 when a result is wrong."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """The target `any_of`: combines several targets into one, for load balancing or failover."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext

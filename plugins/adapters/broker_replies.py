@@ -1,7 +1,5 @@
 """Sends a route's replies to requests that came through a broker. The adapters for brokers share this code."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Awaitable, Callable, Sequence

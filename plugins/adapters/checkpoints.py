@@ -1,7 +1,5 @@
 """Reading the checkpoint of a source, which another kind of source may have written for the same route."""
 
-from __future__ import annotations
-
 from typing import TypeVar
 
 import msgspec

@@ -1,7 +1,5 @@
 """The target `counter`: responds with the next number of a counter of the bus."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any

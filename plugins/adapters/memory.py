@@ -1,7 +1,5 @@
 """The source and target `memory`: exchange messages within this process, for tests and benchmarks."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Iterable

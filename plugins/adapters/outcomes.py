@@ -1,7 +1,5 @@
 """Unwraps the outcome of one item from a batch, in which each item has a result or an error."""
 
-from __future__ import annotations
-
 from typing import TypeVar
 
 T = TypeVar("T")

@@ -1,7 +1,5 @@
 """Tells the stand-in servers of `esb plugin check` how and when to answer a message. Such an answer is a move."""
 
-from __future__ import annotations
-
 from esb import Move, Script
 
 

@@ -1,7 +1,5 @@
 """The target `read_file`: responds with the content of a file below a folder, and changes nothing."""
 
-from __future__ import annotations
-
 import errno
 import mimetypes
 import os

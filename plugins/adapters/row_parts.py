@@ -1,7 +1,5 @@
 """The rows of a split that the bus gives to a target together, as one part."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, Protocol, cast
 

@@ -1,7 +1,5 @@
 """One connection to a broker that concurrent deliveries use together."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack

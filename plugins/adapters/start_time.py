@@ -1,7 +1,5 @@
 """A time in the option `start` of a source that reads a log: a topic, Kafka or a stream."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """The source `timer`: creates a message at a fixed interval, or by a cron expression in a time zone."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager, suppress
 from datetime import UTC, datetime

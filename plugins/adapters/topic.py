@@ -1,7 +1,5 @@
 """The source `topic`: reads the events that routes publish, each once and in order, from the stored position on."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import asynccontextmanager
 from typing import Any

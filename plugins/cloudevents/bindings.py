@@ -1,7 +1,5 @@
 """The binary mode of CloudEvents: the body is the data, and the attributes are headers named by the protocol."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """A CloudEvent, and the rules for its attributes."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from contextlib import suppress

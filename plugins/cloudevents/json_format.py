@@ -1,7 +1,5 @@
 """The structured mode: an event as one JSON object. JSON data is copied byte for byte, so no digit is lost."""
 
-from __future__ import annotations
-
 import base64
 import json
 from contextlib import suppress

@@ -1,8 +1,6 @@
 """Extracts an archive completely into a scratch folder, or refuses it completely. Extracted files are named by numbers:
 a name from an archive never becomes a path."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 import shutil

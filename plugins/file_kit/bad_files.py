@@ -3,8 +3,6 @@
 Quarantined files and rejected rows are not reported: their held items are the problem, and end with their repair.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

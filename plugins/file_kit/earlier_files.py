@@ -1,7 +1,5 @@
 """Recognises the file that an earlier delivery of a message has written. A repeat with new content replaces it."""
 
-from __future__ import annotations
-
 import hashlib
 import zlib
 from typing import Final

@@ -1,7 +1,5 @@
 """Delays the reading of a file that may be unfinished, because its sender may only have paused."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Judges by the end of its content whether a file is complete, or is cut off within a line."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """The option `mode`: the permissions of the files and folders that a target creates."""
 
-from __future__ import annotations
-
 import re
 import stat
 from typing import Final

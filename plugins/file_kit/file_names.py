@@ -1,7 +1,5 @@
 """Decides by their names which files a source reads."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The option `order`: which file of a source is read first, across all its folders."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from itertools import groupby
 from math import inf

@@ -1,7 +1,5 @@
 """Keeps the work on a large listing of files from holding up the other routes."""
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """The option `trigger`: the names of marker files, which show that other files are complete."""
 
-from __future__ import annotations
-
 import re
 
 from esb import OptionError

@@ -1,7 +1,5 @@
 """Makes and checks the names of the files that esb writes."""
 
-from __future__ import annotations
-
 import os
 import re
 from typing import Final

@@ -3,8 +3,6 @@
 Senders use one name for years, so the numbers are not tried one by one.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from itertools import count
 from typing import Final, Literal

@@ -1,7 +1,5 @@
 """The files that a source writes into `bad` for the rejected rows of a file."""
 
-from __future__ import annotations
-
 import codecs
 import re
 from collections.abc import Sequence

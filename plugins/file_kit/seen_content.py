@@ -4,8 +4,6 @@ A file that may be unfinished waits in its place (`end_wait.py`), where its send
 Each source therefore keeps a copy of the content that it has seen.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from itertools import takewhile
 from operator import eq

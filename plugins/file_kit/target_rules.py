@@ -1,7 +1,5 @@
 """The rules of all targets that write files: subfolders from values, `exists`, `compression` and `trigger`."""
 
-from __future__ import annotations
-
 import json
 import re
 import zlib

@@ -1,7 +1,5 @@
 """The option `unpack` of all sources of files: makes a message of each member of an archive."""
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from collections.abc import AsyncIterator

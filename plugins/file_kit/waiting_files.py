@@ -4,8 +4,6 @@ Only the end of the steps decides between `done` and `bad`, so the file stays wh
 outlasts a restart: the source then submits the file again, and the bus recognises it by its source message ID.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import math

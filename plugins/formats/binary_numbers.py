@@ -1,7 +1,5 @@
 """The numbers that Avro and Protobuf have in common: floats of 32 bits, and whole numbers of varying length."""
 
-from __future__ import annotations
-
 import struct
 from math import inf
 from typing import Any

@@ -4,8 +4,6 @@ Each has a function that reads the value as it is sent, and one that gives it ba
 Types that are sent as readable texts or plain numbers, such as `ZonedTimestamp` and `Year`, need neither.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Callable, Mapping

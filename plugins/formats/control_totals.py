@@ -1,7 +1,5 @@
 """Compares the totals that a file states with those of its rows."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from decimal import Decimal
 from typing import Any

@@ -1,7 +1,5 @@
 """The functions that read and write JSON or XML inside a field. Each imports its codec when it is first called."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import lru_cache
 from typing import Any

@@ -1,7 +1,5 @@
 """Tells the foot of a table from a row that `foot` would cut off, by the numbers of that line."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from decimal import Decimal
 from typing import Final

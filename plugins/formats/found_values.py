@@ -3,8 +3,6 @@
 Each cell is read by itself, so a stored row has the same values as in its file.
 """
 
-from __future__ import annotations
-
 import re
 from array import array
 from collections import defaultdict

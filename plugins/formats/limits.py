@@ -1,7 +1,5 @@
 """The limits that several codecs check: of the size of a body, and of the value of an option."""
 
-from __future__ import annotations
-
 from esb import DecodeError, OptionError, Size
 
 

@@ -1,7 +1,5 @@
 """The option `many` of the formats whose body can have several documents: MessagePack and YAML."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from esb import EncodeError

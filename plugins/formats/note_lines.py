@@ -1,7 +1,5 @@
 """Recognises the notes below a table, such as `Prices are without VAT.`"""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from itertools import takewhile

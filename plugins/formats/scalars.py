@@ -1,7 +1,5 @@
 """Single values as the writers of several formats spell them."""
 
-from __future__ import annotations
-
 from datetime import date, timedelta
 from decimal import Decimal
 

@@ -1,7 +1,5 @@
 """The codec `text`: a text in an encoding, as a whole or line by line."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import nullcontext
 from datetime import date

@@ -1,7 +1,5 @@
 """Notices the rows of a table that look like totals, a header, a title or a note. Each stays a row: it may be one."""
 
-from __future__ import annotations
-
 import json
 import math
 import re

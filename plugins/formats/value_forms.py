@@ -1,7 +1,5 @@
 """The forms that values have in a tree of Avro or Protobuf, and the errors that codecs with a schema share."""
 
-from __future__ import annotations
-
 import base64
 from typing import Any, Final, Literal
 

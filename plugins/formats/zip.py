@@ -1,7 +1,5 @@
 """The codec `zip`: an archive whose files are the fields of the body."""
 
-from __future__ import annotations
-
 import io
 import re
 import stat

@@ -1,7 +1,5 @@
 """The step `answers`: uses a message as the reply to the sender of another message."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Annotated, Any

@@ -1,7 +1,5 @@
 """The step `cases`: runs different steps for messages of different shapes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any

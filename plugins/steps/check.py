@@ -1,7 +1,5 @@
 """The step `check`: validates a message against a contract and rejects it with every finding."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext, suppress

@@ -1,7 +1,5 @@
 """The steps `cloudevent_read` and `cloudevent_write`: CloudEvents 1.0, for any source and any target."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext

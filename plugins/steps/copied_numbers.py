@@ -1,7 +1,5 @@
 """Finds numbers that were copied as strings, and writes them as numbers into a workbook or a CSV with `decimal`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """The step `debezium`: reads the values and the envelope of a change event, after a `read` of any format."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import re

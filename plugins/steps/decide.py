@@ -1,7 +1,5 @@
 """The step `decide`: sets fields by the rows of a decision table."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import dataclass

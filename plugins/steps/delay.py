@@ -1,7 +1,5 @@
 """The step `delay`: postpones the deliveries of a message."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any

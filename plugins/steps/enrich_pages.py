@@ -1,7 +1,5 @@
 """The step `enrich` with pages: requests one page after the other, and adds the items of all."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import cache
 from typing import Any, Final, Protocol

@@ -1,7 +1,5 @@
 """The step `expire`: ends deliveries that have not succeeded after some time."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext

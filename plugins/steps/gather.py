@@ -1,7 +1,5 @@
 """The step `gather`: aggregates messages that belong together, or the parts of a split message, into one message."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext

@@ -3,8 +3,6 @@
 An option that belongs to the other step is found by `reading` and `writing` of the format's `Component`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The step `keep`: filters messages by a condition."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any

@@ -1,7 +1,5 @@
 """The step `log`: writes one line into the log and passes the message on unchanged."""
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Iterable, Sequence

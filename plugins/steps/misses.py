@@ -1,7 +1,5 @@
 """The options `miss` and `default` of the steps that look something up."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Any, Protocol
 

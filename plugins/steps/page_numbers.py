@@ -1,7 +1,5 @@
 """Computes the numbers and addresses of an API's pages, where a query parameter counts them. Pure functions."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Sequence

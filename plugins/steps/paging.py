@@ -1,7 +1,5 @@
 """The pages of an API, as the step `enrich` and the source `poll` read them. Pure functions."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from codecs import BOM_UTF8

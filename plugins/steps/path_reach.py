@@ -1,7 +1,5 @@
 """Reports the paths of `set` and `remove` that reach nothing."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from esb import TreePath

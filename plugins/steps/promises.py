@@ -1,7 +1,5 @@
 """The keys `only_reads` and `safe_to_repeat` of a step, or of a call in a saga."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """The step `python`: calls a function from a file in the plugin folder. No plugin is needed around it."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext

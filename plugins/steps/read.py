@@ -1,7 +1,5 @@
 """The step `read`: decodes bytes into a tree."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from datetime import date

@@ -1,7 +1,5 @@
 """The step `repair`: checks a message against a contract, repairs the invalid fields and checks it again."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any

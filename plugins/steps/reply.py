@@ -1,7 +1,5 @@
 """The step `reply`: sends a reply to the caller while the message goes on."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Annotated, Any

@@ -1,7 +1,5 @@
 """The step `resequence`: passes messages on in the order of their numbers."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext, suppress

@@ -1,7 +1,5 @@
 """Reads a response with the lists that the option `arrays` of its step names."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The step `sample`: passes on a share of the messages."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext

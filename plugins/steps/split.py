@@ -3,8 +3,6 @@
 The bus runs it part by part from the store: after a crash it continues where it stopped.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from typing import Annotated, Any, Literal

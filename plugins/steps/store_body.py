@@ -1,7 +1,5 @@
 """The steps `store_body_over` and `fetch_body`: keep a large body in the store and send a small reference."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any

@@ -1,7 +1,5 @@
 """The step `tap`: a wire tap, which sends a copy of the message to another target."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any

@@ -1,7 +1,5 @@
 """The step `use`: inserts a named list of steps, `[steps.NAME]`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import AbstractAsyncContextManager
 from typing import Any

@@ -1,7 +1,5 @@
 """The step `xslt`: transforms XML with XSLT. Stylesheets read only `contracts/` and `maps/`, and no network."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any

@@ -2,8 +2,6 @@
 
 The requests are made from the routes of the application. Those that need a certain state have steps of their own."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """The tools know the targets behind each link. Rights, the status field `to` and metrics stay with their own."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

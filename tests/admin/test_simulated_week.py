@@ -3,8 +3,6 @@
 A failure prints the actions of its week. The seed is in the name of the test, and gives the same actions again; only
 the commit at which a kill comes can differ, since threads decide what shares a commit."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Outgoing logins, and the keys that admit senders."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import json

@@ -1,7 +1,5 @@
 """Assertions, more fields and the consent with a real provider. Only `make soak` runs this."""
 
-from __future__ import annotations
-
 import html
 import json
 import re

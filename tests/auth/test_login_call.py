@@ -1,7 +1,5 @@
 """The login `login` with servers as they are."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shutil

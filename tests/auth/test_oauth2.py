@@ -1,7 +1,5 @@
 """OAuth 2 with providers as they are: refresh tokens for one use, and token endpoints behind proxies."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import json

@@ -1,7 +1,5 @@
 """OAuth 2 with more fields, a signed assertion, and the consent of a user."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import json

@@ -1,7 +1,5 @@
 """The benchmarks fit the present code."""
 
-from __future__ import annotations
-
 import importlib
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The comparison with other products: equal results, missing products, and the table of results."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sqlite3

@@ -1,7 +1,5 @@
 """The benchmark of a year fits the present code, and its verdict notices growth."""
 
-from __future__ import annotations
-
 import importlib
 import os
 import subprocess

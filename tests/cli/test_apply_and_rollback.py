@@ -1,7 +1,5 @@
 """`esb apply`, `esb history` and `esb rollback` change the configuration of a running bus."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A command that only asks the running bus does not load the configuration, and still learns of its errors."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """`esb audit` on a stopped bus, on a running one, with workers, and on stores of earlier releases."""
 
-from __future__ import annotations
-
 import asyncio
 import getpass
 import hashlib

@@ -1,7 +1,5 @@
 """`esb backup` under load, SIGKILL, everything lost, `esb restore`: the real process (R29)."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shutil

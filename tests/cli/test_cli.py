@@ -1,7 +1,5 @@
 """The command line: exit codes, JSON, columns, and that nothing a sender wrote steers a terminal."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os

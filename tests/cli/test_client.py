@@ -1,7 +1,5 @@
 """A command sends the same request to a running and to a stopped bus."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

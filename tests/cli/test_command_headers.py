@@ -1,7 +1,5 @@
 """`-H` takes a header as people copy it from documents, from other tools and with spaces."""
 
-from __future__ import annotations
-
 import click
 import pytest
 

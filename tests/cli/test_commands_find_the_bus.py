@@ -1,7 +1,5 @@
 """A command means the same bus in every folder, without its key, and after a change of its address."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

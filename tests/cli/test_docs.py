@@ -1,7 +1,5 @@
 """`esb docs` shows the manual in the terminal."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """`esb doctor` reports as much as it can without a configuration, a store, workers or the broker."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`esb explain` and `esb trace` as a person types them at a running bus and at a stopped one."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

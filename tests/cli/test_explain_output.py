@@ -1,7 +1,5 @@
 """`esb explain --output` and `--watch`: the result for one target, again at each save."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """A new project: its link to the page, the help, and `esb apply` with its question."""
 
-from __future__ import annotations
-
 import asyncio
 import getpass
 import json

@@ -1,7 +1,5 @@
 """`esb held` as a person types it at a running and a stopped bus."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import tomllib

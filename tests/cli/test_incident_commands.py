@@ -1,7 +1,5 @@
 """Commands that finish an incident on a bus with two workers, and the times that a person types."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

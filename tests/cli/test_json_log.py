@@ -1,7 +1,5 @@
 """A line of the JSON log names what it is about, and the shipped configurations of syslog-ng send it on unchanged."""
 
-from __future__ import annotations
-
 import json
 import logging
 import re

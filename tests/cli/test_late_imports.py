@@ -1,7 +1,5 @@
 """A bus loads the libraries that its configuration needs, and no others."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

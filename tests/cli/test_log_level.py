@@ -1,7 +1,5 @@
 """The step `log` prints at the level `debug` if the bus does."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

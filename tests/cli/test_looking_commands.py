@@ -1,7 +1,5 @@
 """On a stopped bus a command that only looks changes nothing, and no command confirms a jump of the clock."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import sqlite3

@@ -1,7 +1,5 @@
 """`esb mock` stands in for a target: the bus takes its answers as those of the real one."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`esb new` appends a route that works at once, or writes nothing."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

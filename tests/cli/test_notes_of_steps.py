@@ -1,7 +1,5 @@
 """A path of `set` or `remove` that reaches nothing is named by `esb test` and `esb trace`."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A removed command, option or environment variable is refused with its replacement."""
 
-from __future__ import annotations
-
 import pytest
 from click.testing import CliRunner
 

@@ -1,7 +1,5 @@
 """The output of commands: safe text, local times, the cause of a failure, and useful advice."""
 
-from __future__ import annotations
-
 import json
 import logging
 import re

@@ -1,7 +1,5 @@
 """Environments that share a folder do not get each other's messages, and commands say which one runs."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`esb plan` shows the effect of a change of the configuration, at a running bus and at a stopped one."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

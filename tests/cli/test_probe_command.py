@@ -1,7 +1,5 @@
 """`esb probe` and `esb doctor` judge a target as a delivery would."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

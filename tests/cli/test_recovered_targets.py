@@ -1,7 +1,5 @@
 """Commands report a target that is back or that paused itself, and name the command that continues."""
 
-from __future__ import annotations
-
 import urllib.request
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Messages that version 0.4.0 has stored in the middle of a route are released without a second write."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

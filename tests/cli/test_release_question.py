@@ -1,7 +1,5 @@
 """At a terminal a release asks before it sends a write again, or a dead letter that would overwrite a newer value."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Commands that read the store by themselves find earlier messages under the new names."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

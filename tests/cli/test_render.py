@@ -1,7 +1,5 @@
 """`esb render` prints an equivalent configuration."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """`esb run` says that the bus is running only when a sender can rely on that."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """`esb schemas` against a registry that speaks Confluent's protocol."""
 
-from __future__ import annotations
-
 import json
 import threading
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The keys of the store, of the journal and of fields have one rule."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

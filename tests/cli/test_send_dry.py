@@ -1,7 +1,5 @@
 """`esb send --dry` and `esb check` for a first route that calls a database."""
 
-from __future__ import annotations
-
 import pytest
 from support.dry_runs import run_command
 

@@ -1,7 +1,5 @@
 """systemd learns when the bus is ready, how it is doing, and whether another start can succeed."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import json

@@ -1,7 +1,5 @@
 """A start does not repeat its expensive work."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

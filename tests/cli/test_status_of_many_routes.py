@@ -1,7 +1,5 @@
 """The status of a large bus fits a screen, and commands name its environment."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 

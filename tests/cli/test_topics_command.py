@@ -1,7 +1,5 @@
 """`esb topics` shows the lag of subscribers and replays their events, at a running bus and at a stopped one."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

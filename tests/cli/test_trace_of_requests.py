@@ -1,7 +1,5 @@
 """`esb trace` shows how each request of a message has ended."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

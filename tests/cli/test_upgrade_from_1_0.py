@@ -1,7 +1,5 @@
 """A user whose configuration this release refuses gets to a running bus by following what esb prints."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """`esb plan --upgrade` compares this version with what a store has really sent, and leaves the store as it is."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """`esb --version` names the version of the package and the format of the store."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from importlib.metadata import version

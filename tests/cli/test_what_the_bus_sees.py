@@ -1,7 +1,5 @@
 """Commands report the folders and secrets that the bus sees otherwise than its user."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The failure of a called route is held at its caller, so an alert must watch the caller."""
 
-from __future__ import annotations
-
 import pytest
 from support.small_configs import lint_messages
 

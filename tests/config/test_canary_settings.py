@@ -1,7 +1,5 @@
 """`[bus] canary` names the configuration to try with `config`."""
 
-from __future__ import annotations
-
 import pytest
 from support.small_configs import found, loaded
 

@@ -1,7 +1,5 @@
 """`cases = { table = "partners.csv", on = ... }`: each row is a case, and what is wrong with it stands at its cell."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A source, target or lookup with `connection` is the same as one that has the keys of that connection itself."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

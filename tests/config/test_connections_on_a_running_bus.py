@@ -1,7 +1,5 @@
 """Moving a running configuration to connections disturbs neither its sources nor the deliveries that wait."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`esb check` reads the date formats and holidays of a whole configuration, and days pass through its steps."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

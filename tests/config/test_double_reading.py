@@ -1,7 +1,5 @@
 """A source whose target must never get a repeat has a home or a warning, and no node's queue stays unread in silence."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A named error policy gives a route or a target the values that it does not set itself."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

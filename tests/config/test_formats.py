@@ -1,7 +1,5 @@
 """The format of routes.toml: its safe defaults, and the tools that read a configuration."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

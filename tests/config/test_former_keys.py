@@ -1,7 +1,5 @@
 """A renamed key or value is refused with its present spelling, but a stored configuration with it still runs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import date
 from pathlib import Path

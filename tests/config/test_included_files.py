@@ -1,7 +1,5 @@
 """A configuration in several files works like one file, from whichever folder it is named."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

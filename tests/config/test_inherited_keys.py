@@ -1,7 +1,5 @@
 """A target with `like` takes the keys of another target."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Files, settings and names of a configuration: every fault at once, each at its place."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from pathlib import Path
 

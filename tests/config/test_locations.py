@@ -1,7 +1,5 @@
 """Where the table is found, and the last one that ran."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """One line, in a target or in `[defaults]`, says what follows a lost response."""
 
-from __future__ import annotations
-
 import pytest
 from support.small_configs import registry
 

@@ -1,7 +1,5 @@
 """Randomly damaged configurations: the check never crashes, and every fault has a place in the file."""
 
-from __future__ import annotations
-
 import random
 import re
 from pathlib import Path

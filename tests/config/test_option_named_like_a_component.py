@@ -1,7 +1,5 @@
 """A key that names a component is an option where another component of the same section has an option of that name."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import nullcontext
 from typing import Any

@@ -1,7 +1,5 @@
 """The file of an environment overrides single values of the configuration. Each fault is reported at its line."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Braces in an option make a template, and `let` and `...` in a map are forms, never fields."""
 
-from __future__ import annotations
-
 import pytest
 
 from esb.config.loader import load_with_problems

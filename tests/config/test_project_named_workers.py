@@ -1,7 +1,5 @@
 """A project folder named `workers` is not the folder of a bus's workers."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

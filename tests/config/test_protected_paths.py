@@ -1,7 +1,5 @@
 """A key is hidden if it reads a field that a step protects, and only then."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

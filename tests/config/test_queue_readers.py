@@ -1,7 +1,5 @@
 """One process reads a queue whose messages lead to an order."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The allowed recipients of a message are known to the check, the graph and the plan."""
 
-from __future__ import annotations
-
 from support.small_configs import HEAD, lint_messages, loaded
 
 from esb.config.tools.diff import compare_configs

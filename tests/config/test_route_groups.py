@@ -1,7 +1,5 @@
 """An order behind a copy, a request or an event takes nothing from the routes that worked without it (R27)."""
 
-from __future__ import annotations
-
 import pytest
 from support.small_configs import group_routes, lint_messages, loaded
 

@@ -1,7 +1,5 @@
 """Routes, targets, steps and their short forms: names looked up, words told apart, positions inside texts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any

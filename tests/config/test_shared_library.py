@@ -1,7 +1,5 @@
 """A configuration copies files from shared folders, and keeps them until somebody updates them."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The check opens each step, and reports a failure at its place."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A route of a template equals one written by hand. An error is reported with both places."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """An option means what its spelling says, or an error says what to write."""
 
-from __future__ import annotations
-
 from datetime import UTC, date, datetime
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A missing plugin or package stops the routes that need it, and no other."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from typing import Any
 

@@ -4,8 +4,6 @@ Each test is a rule, and runs for each kind of link and edge. The rule holds as 
 why it does not. So a new kind fails until it is in `WAYS`, and each rule has an answer for it.
 """
 
-from __future__ import annotations
-
 import re
 import threading
 from contextlib import nullcontext

@@ -3,8 +3,6 @@
 Everything that can run without a container engine is run.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import json

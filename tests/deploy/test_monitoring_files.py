@@ -1,7 +1,5 @@
 """The Prometheus rules pass their tests, and they and the dashboard name only what a running bus exports."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

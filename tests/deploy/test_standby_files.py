@@ -1,7 +1,5 @@
 """The files of `deploy/standby` agree with each other, and with the units that they change."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """The jobs of an interface analyst need only short expressions, and the lines for users of Mirth do what they show."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import tomllib

@@ -1,7 +1,5 @@
 """The reference says what the code says: every key has a word and an example, and every example is accepted."""
 
-from __future__ import annotations
-
 import inspect
 import re
 from pathlib import Path

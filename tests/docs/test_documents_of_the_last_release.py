@@ -1,8 +1,6 @@
 """The last release and today's code convert the same documents. The output must be equal, byte for byte. Errors and
 notices must have the same codes and places."""
 
-from __future__ import annotations
-
 import re
 import tempfile
 from collections.abc import Callable, Iterator, Sequence

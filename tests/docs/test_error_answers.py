@@ -1,7 +1,5 @@
 """The answers that pages of A codes show: their routes, put together in one bus, give them to the calls of the pages."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import subprocess

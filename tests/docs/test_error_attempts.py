@@ -1,8 +1,6 @@
 """The attempts that pages of D codes show: one bus has their targets, whose system answers as each page says, and
 `esb messages show` prints the page's line."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

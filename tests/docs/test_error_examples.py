@@ -1,8 +1,6 @@
 """The example of an error page is real: its files and its commands give exactly what the page shows, with its code.
 Those of A and D codes need a bus: tests/docs/test_error_answers.py and test_error_attempts.py."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

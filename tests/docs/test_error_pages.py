@@ -1,8 +1,6 @@
 """Every code has a page, and every page a code: `esb check --explain CODE` answers for all of them, and what a page shows
 as wrong and as right is."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from pathlib import Path

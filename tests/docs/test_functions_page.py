@@ -1,7 +1,5 @@
 """docs/reference/functions.md has an example for every function, and each gives the result beside it."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

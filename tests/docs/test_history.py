@@ -1,7 +1,5 @@
 """The manual describes today's product. One page has the upgrades between versions."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

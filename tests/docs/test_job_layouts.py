@@ -1,7 +1,5 @@
 """Each job of the manual gives the same result on one box, with two workers, and on two nodes with homes."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """For each job of the manual, `esb status --fail-if-any` fails only while a person is needed."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,8 +1,6 @@
 """The last release and today's code get the same generated routes, messages and answers. Each difference has a line in
 CHANGES. tests/README.md says what to do with a new difference, and at a release."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace

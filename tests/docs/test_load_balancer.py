@@ -1,7 +1,5 @@
 """The load balancer of the manual sends each call to the home for as long as it is reachable."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,8 +1,6 @@
 """The configurations, plugins and examples of the last release's manual give today what that release gives: the same
 verdicts, and the same bytes at the targets. The manual and the release come out of git."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -1,8 +1,6 @@
 """Every command of the tutorial, the jobs and the other pages with blocks is typed in the situation that its page
 describes, ends as the page implies and prints what the page shows."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shutil

@@ -1,7 +1,5 @@
 """What the pages show is true: every table passes `esb check`, every command exists, every link leads somewhere."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from pathlib import Path

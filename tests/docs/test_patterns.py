@@ -1,7 +1,5 @@
 """Each page of a pattern does what it shows, and the index has them all."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """docs/reference/plugins/plugin-names.md has every member of the plugin interface and every error, each with an example."""
 
-from __future__ import annotations
-
 import ast
 import re
 

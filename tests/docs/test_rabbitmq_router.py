@@ -1,7 +1,5 @@
 """The job "Route RabbitMQ messages by content" does on a real broker what its page says."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """The commands of the README, typed by somebody who has the wheel and a bare clone, or an empty folder."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -1,8 +1,6 @@
 """The example of the README, with TLS, under kills of esb and of its broker: each order has one key at the API and one row in the
 file, with and without a `message_id` (R2)."""
 
-from __future__ import annotations
-
 import asyncio
 import csv
 import json

@@ -1,7 +1,5 @@
 """The manual's adapter for Redis Streams loses nothing at a real Redis."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, suppress

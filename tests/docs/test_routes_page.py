@@ -1,7 +1,5 @@
 """The examples of "routes.toml on one page" and of the README have no warning, and do what their pages say."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

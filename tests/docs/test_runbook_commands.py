@@ -1,7 +1,5 @@
 """Every command within a sentence of the manual runs against a bus in an incident, and ends as it should."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator

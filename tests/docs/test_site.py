@@ -1,7 +1,5 @@
 """`make site` builds a site that needs no network, and fails on a dead link. The tests use a manual of three pages."""
 
-from __future__ import annotations
-
 import runpy
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """The page on SQL Server is right as far as it can be tried without that server."""
 
-from __future__ import annotations
-
 import shlex
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The manual has a way to every page, and a page for every adapter and format."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from pathlib import Path

@@ -1,8 +1,6 @@
 """The last release and today's code go through the same drawn weeks of traffic, faults and repairs. Each difference has a
 line in CHANGES. tests/README.md says what to do with a new difference, and at a release."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """A plan says what the release of a held line of totals does."""
 
-from __future__ import annotations
-
 import pytest
 from support.doubtful_messages import SPLIT, WRITE, Example
 from support.workbooks import workbook

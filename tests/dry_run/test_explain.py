@@ -1,7 +1,5 @@
 """A stored message is explained by planning it again, or by the bits of its decision when the body is gone (R20)."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import AsyncIterator, Iterator

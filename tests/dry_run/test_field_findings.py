@@ -1,7 +1,5 @@
 """Unused fields, misspelt names and loops over a missing list are named: by explain, by a running bus, and by check."""
 
-from __future__ import annotations
-
 import json
 import logging
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`esb explain` lists each guess that a message has needed, with its line and the form that ends it."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

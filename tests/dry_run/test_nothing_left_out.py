@@ -1,7 +1,5 @@
 """A comparison finds the effect of a change, or names the part that it has left out. It never says "none" of either."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any, get_args

@@ -1,7 +1,5 @@
 """A rewritten template of a target is a difference only for the messages that get another text from it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

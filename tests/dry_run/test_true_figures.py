@@ -1,7 +1,5 @@
 """The figures of a plan and of a review are those of a real run, for each target."""
 
-from __future__ import annotations
-
 import json
 import random
 from collections import Counter

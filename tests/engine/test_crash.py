@@ -1,7 +1,5 @@
 """Nothing is lost: the real process, killed at random instants under load."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

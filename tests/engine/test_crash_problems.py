@@ -1,7 +1,5 @@
 """A crash is a problem in the status, and a route whose changing messages crash the process is paused (R15)."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Sequence
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """The garbage collector of a running bus skips the objects of the configuration."""
 
-from __future__ import annotations
-
 import gc
 import sys
 import weakref

@@ -1,7 +1,5 @@
 """A bus that no feature has joined skips no guard."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 from unittest.mock import AsyncMock

@@ -1,7 +1,5 @@
 """The memory that threads have freed returns to the system, however many threads a bus has."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Periodic jobs of a bus: one that fails holds up no other."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

@@ -1,8 +1,6 @@
 """A message costs the same however many routes a bus has and however many deliveries wait. The cost is counted in
 lines of esb on the event loop, and in SQLite's steps."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 import sys

@@ -1,7 +1,5 @@
 """The outcomes of a message, in a bus with doubles as targets and a virtual clock."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

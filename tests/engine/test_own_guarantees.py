@@ -1,7 +1,5 @@
 """A guarantee never depends on a feature. No hook joins these buses; the tests write the rows that a feature would."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sqlite3

@@ -1,7 +1,5 @@
 """A pause survives a restart, ends at its time, and is shown to senders and operators."""
 
-from __future__ import annotations
-
 import time
 import urllib.error
 import urllib.request

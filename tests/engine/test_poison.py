@@ -1,7 +1,5 @@
 """A message that kills the process is set aside after three crashes, and the others go on (R15)."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import aiohttp

@@ -1,7 +1,5 @@
 """Crashes and stops of the process: every acknowledged message is there afterwards, and none twice."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """A reload loses and misroutes nothing, and unchanged parts keep running."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import weakref

@@ -1,7 +1,5 @@
 """A change of the secrets or namespaces reopens only the parts that use them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Valid and invalid reloads under load, with real sockets and folders."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

@@ -1,7 +1,5 @@
 """Short of disk, locks, file descriptors, memory or processor time, the bus refuses or waits, and resumes by itself."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

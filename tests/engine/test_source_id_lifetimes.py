@@ -1,7 +1,5 @@
 """A source declares how long its ids are needed, and the bus deletes them after that time (R10)."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Deliveries and timers across a stop, a start and a jump of the clock (R12, R14, R16)."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Calls that hang in threads hold up only the target, source or route that has made them."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import sys

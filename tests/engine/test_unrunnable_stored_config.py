@@ -1,7 +1,5 @@
 """A stored configuration that this release cannot run still counts for what it has stored."""
 
-from __future__ import annotations
-
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 

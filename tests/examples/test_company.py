@@ -1,7 +1,5 @@
 """Every everyday command answers for `examples/company` as it does for the same configuration in one file."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """`make demo` and `make demo-rabbit` as a user runs them, to the end and cut short: they leave nothing behind."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

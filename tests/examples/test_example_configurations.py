@@ -1,7 +1,5 @@
 """The example configurations that bring tests pass them, and leave nothing for `esb check` to say."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The example `factory` runs from end to end."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

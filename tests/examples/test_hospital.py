@@ -1,7 +1,5 @@
 """The example `hospital` works end to end."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

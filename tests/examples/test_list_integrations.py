@@ -1,7 +1,5 @@
 """Integrations with lists, each by configuration alone against APIs of the test."""
 
-from __future__ import annotations
-
 import json
 from itertools import pairwise
 

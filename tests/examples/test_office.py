@@ -1,7 +1,5 @@
 """The example `office` works end to end."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """The job "order to cash" of the manual meets refusals, lost responses and kills, with a mock of the ERP and with Tryton."""
 
-from __future__ import annotations
-
 import asyncio
 import csv
 import json

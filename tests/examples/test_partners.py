@@ -1,7 +1,5 @@
 """The example `partners` works end to end: with its own stand-ins, and with OpenSSH and OpenAS2."""
 
-from __future__ import annotations
-
 import asyncio
 import runpy
 import subprocess

@@ -1,7 +1,5 @@
 """The example "retail" runs from end to end: a real bus between an SFTP server and a JSON API."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

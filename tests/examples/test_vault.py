@@ -1,7 +1,5 @@
 """The plugin of `examples/vault` against a peer that answers as a vault does."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Random expressions give what another CEL engine gives: Rust's cel, by the package common-expression-language."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import cel

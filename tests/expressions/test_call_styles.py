@@ -1,7 +1,5 @@
 """Every function is written as `f(x)` and as `x.f()`."""
 
-from __future__ import annotations
-
 import pytest
 from support.expression_scope import ENVIRONMENT, SCOPE, finding, value
 

@@ -1,7 +1,5 @@
 """Case lists: the first true one, all of them, what was missing, and runs of comparisons as a lookup."""
 
-from __future__ import annotations
-
 import cProfile
 from decimal import Decimal
 from typing import Any

@@ -1,7 +1,5 @@
 """Cleansing functions give an unambiguous value, or an error that says why not."""
 
-from __future__ import annotations
-
 from datetime import date
 from decimal import Decimal
 from typing import Any

@@ -1,7 +1,5 @@
 """The functions that take lists and maps apart, combine them, or compare them as sets."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

@@ -3,8 +3,6 @@
 The page's section is written anew by `python tests/expressions/test_conformance.py`, with esb installed.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections import Counter

@@ -1,7 +1,5 @@
 """Date formats read and write what they say, and one that cannot be meant is reported."""
 
-from __future__ import annotations
-
 from datetime import UTC, date, datetime
 
 import pytest

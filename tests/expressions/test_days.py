@@ -1,7 +1,5 @@
 """A day is a value, and the parts of a time are those of the bus's zone."""
 
-from __future__ import annotations
-
 from datetime import date
 from decimal import Decimal
 from typing import Any

@@ -1,7 +1,5 @@
 """Errors of evaluation have a code, a place in the text, and a hint."""
 
-from __future__ import annotations
-
 import pytest
 from support.expression_scope import ENVIRONMENT, SCOPE, error
 

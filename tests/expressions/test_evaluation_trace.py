@@ -1,7 +1,5 @@
 """Trace: the value of every leaf, and which one decided."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """The functions that cut and fill texts, format numbers, and encode or sign texts."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The short ways in generated code give the values and the errors of the general functions."""
 
-from __future__ import annotations
-
 import random
 from decimal import Decimal
 

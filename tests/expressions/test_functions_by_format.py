@@ -1,7 +1,5 @@
 """Functions whose result depends on the format of the body: formatting, indexes, and lists of one element."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

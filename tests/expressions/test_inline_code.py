@@ -1,7 +1,5 @@
 """The short ways for texts, codes, sums and selectors have the values, errors, steps and guesses of the general ones."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from datetime import UTC, date

@@ -1,7 +1,5 @@
 """The language on a message's tree: fields, macros, optionals, and what a field's absence does."""
 
-from __future__ import annotations
-
 from datetime import date
 from decimal import Decimal
 from typing import Any

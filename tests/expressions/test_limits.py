@@ -1,7 +1,5 @@
 """The limits of an expression: steps, sizes, depth and time."""
 
-from __future__ import annotations
-
 import gc
 
 import pytest

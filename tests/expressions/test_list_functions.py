@@ -1,7 +1,5 @@
 """Totals, order, groups and the other functions of lists and maps; `uuid()`."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from decimal import Decimal
 from typing import Any

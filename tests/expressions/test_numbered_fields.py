@@ -1,7 +1,5 @@
 """A number after a dot is the name of a field."""
 
-from __future__ import annotations
-
 from support.expression_scope import error, value
 
 

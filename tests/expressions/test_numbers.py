@@ -1,7 +1,5 @@
 """Numbers: 64-bit whole numbers with range errors, exact decimals, doubles, and what mixes with what."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Replacing and extracting by a pattern."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Each meaning has a form that depends on no name, no literal and no spelling."""
 
-from __future__ import annotations
-
 import json
 import re
 from decimal import Decimal

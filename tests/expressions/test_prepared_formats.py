@@ -1,7 +1,5 @@
 """A literal format is prepared once, and gives the values, errors and notes of the general function."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """A field that can repeat is read as a list, whether it came once, twice or not at all."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

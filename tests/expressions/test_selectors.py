@@ -1,7 +1,5 @@
 """Selectors in expressions: `[*]` gives a list, and `[field=value]` one match, or all where a list is wanted."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

@@ -1,7 +1,5 @@
 """An empty `filter(...)[0]`, or a selector without a match, names the values that were looked for."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

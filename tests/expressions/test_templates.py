@@ -1,7 +1,5 @@
 """Texts with `{CEL}` in them: typed values, plain texts, and the escaping of the place they go to."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from decimal import Decimal
 from typing import Any

@@ -1,7 +1,5 @@
 """Text functions: by character, as cel-spec's strings extension has them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

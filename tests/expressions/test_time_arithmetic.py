@@ -1,7 +1,5 @@
 """`+` and `-` of days."""
 
-from __future__ import annotations
-
 from datetime import date, timedelta
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Timestamps and durations: RFC 3339 to the nanosecond, parts in a zone, dates by a format."""
 
-from __future__ import annotations
-
 from datetime import UTC, date, datetime, timedelta
 from typing import Any
 from zoneinfo import ZoneInfo

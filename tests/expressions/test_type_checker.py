@@ -1,7 +1,5 @@
 """The check of an expression reports every finding at once, with its place and a hint."""
 
-from __future__ import annotations
-
 import gc
 import weakref
 

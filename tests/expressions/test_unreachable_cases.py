@@ -1,7 +1,5 @@
 """The search for unreachable cases may miss one, but never reports a reachable one."""
 
-from __future__ import annotations
-
 from itertools import product
 
 import pytest

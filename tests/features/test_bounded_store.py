@@ -1,7 +1,5 @@
 """Under steady traffic no table of the store grows for ever (R10)."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Kills under a load of requests that only read: every answered request has its record, and none is sent again."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

@@ -1,7 +1,5 @@
 """After each change, each kind of memory gives the result of a plain restart, or the plan has named the loss."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """A new feature is one folder, one line in `FEATURES` and one for its command."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

@@ -1,7 +1,5 @@
 """A request that only reads has the record of a stored message, and all features find it."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import shutil

@@ -1,7 +1,5 @@
 """A replaced configuration is freed without a collection of the frozen objects, whatever has replaced it."""
 
-from __future__ import annotations
-
 import gc
 import tracemalloc
 import weakref

@@ -1,7 +1,5 @@
 """The search in the manual answers everyday questions, and finds exact names."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from pathlib import Path

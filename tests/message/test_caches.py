@@ -1,7 +1,5 @@
 """Caches stay within their bytes, however large a sender or a table makes their entries."""
 
-from __future__ import annotations
-
 import json
 import tracemalloc
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Single values are sealed with the current key, and opened with each key."""
 
-from __future__ import annotations
-
 import os
 import warnings
 

@@ -1,7 +1,5 @@
 """The charset of a Content-Type means the same for requests, answers and queues, in each text format."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import random

@@ -1,7 +1,5 @@
 """The CSV reader that messages, lookups, decision tables and case files share."""
 
-from __future__ import annotations
-
 import pytest
 
 from esb import CsvDialect, CsvReader, CsvRecord, DecodeError, as_declared

@@ -1,7 +1,5 @@
 """Two bodies side by side: fields where there are some, lines else, and nothing of a secret."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

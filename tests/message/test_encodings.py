@@ -1,7 +1,5 @@
 """Texts as DOS, the Macintosh and Windows save them are read right, or the error names the encoding to write."""
 
-from __future__ import annotations
-
 import pytest
 from support.open_codecs import csv_codec, cut
 

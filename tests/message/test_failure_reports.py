@@ -1,7 +1,5 @@
 """A refusal inside a response with a success status is recognised in each form, and a success is not taken for one."""
 
-from __future__ import annotations
-
 import pytest
 
 from esb.message.trees.failure_reports import judge_first_page, judge_report

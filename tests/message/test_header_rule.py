@@ -1,7 +1,5 @@
 """Each reader of rows finds the header in each form that a file can show."""
 
-from __future__ import annotations
-
 import json
 import random
 from typing import Any

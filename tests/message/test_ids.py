@@ -1,7 +1,5 @@
 """Ids of messages."""
 
-from __future__ import annotations
-
 from esb.message.ids import derived_uid
 
 

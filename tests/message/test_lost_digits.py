@@ -1,7 +1,5 @@
 """No digit is lost in silence: a value that can be misread is refused or held. Saying what is meant ends that."""
 
-from __future__ import annotations
-
 from io import BytesIO
 from typing import Any
 

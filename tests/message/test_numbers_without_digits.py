@@ -1,7 +1,5 @@
 """A decimal that is NaN or infinite is shown by its name, and is refused where JSON would have to carry it."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 import pytest

@@ -1,7 +1,5 @@
 """A time without an offset is in the zone of the bus: in each format that spells times itself, in names and in `today`."""
 
-from __future__ import annotations
-
 import json
 from datetime import datetime
 from pathlib import Path

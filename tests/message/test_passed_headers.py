@@ -1,7 +1,5 @@
 """`HeaderFilter` chooses the headers for `pass_headers`, with their first names and types."""
 
-from __future__ import annotations
-
 import logging
 
 import pytest

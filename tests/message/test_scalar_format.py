@@ -1,7 +1,5 @@
 """Numbers and moments have one spelling in every text format, and encodings one name."""
 
-from __future__ import annotations
-
 from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal
 from typing import Any

@@ -1,7 +1,5 @@
 """The graph of types that XML Schema and JSON Schema give."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from math import inf
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A number, a time and a CSV file mean the same wherever they are read."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from decimal import Decimal
 from typing import Any

@@ -1,7 +1,5 @@
 """Each process has one temporary folder, and a start removes the folders of dead processes."""
 
-from __future__ import annotations
-
 import ast
 import os
 import shutil

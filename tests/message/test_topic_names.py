@@ -1,7 +1,5 @@
 """Which topics a subscription gets."""
 
-from __future__ import annotations
-
 import pytest
 
 from esb.message.topic_names import is_topic_name, is_topic_pattern, topic_matches

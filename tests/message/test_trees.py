@@ -1,7 +1,5 @@
 """Plain trees."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from decimal import Decimal
 from typing import Any

@@ -1,7 +1,5 @@
 """A time zone that nobody has chosen never changes a day, in any function or format."""
 
-from __future__ import annotations
-
 import json
 import pickle
 from collections.abc import Callable

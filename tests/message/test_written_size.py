@@ -1,7 +1,5 @@
 """What a step writes has a limit, and a result over it is held before it fills the memory."""
 
-from __future__ import annotations
-
 import json
 import tracemalloc
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Bytes that are surely in another encoding than the declared one are refused: decoded they would be wrong text."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import pytest

@@ -1,7 +1,5 @@
 """The search in the bytes of a document hides no loss that its markup shows."""
 
-from __future__ import annotations
-
 from random import Random
 
 from lxml import etree

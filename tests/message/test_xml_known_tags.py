@@ -1,7 +1,5 @@
 """Known tags give a document the same names and order as the parser, with the same errors and notices."""
 
-from __future__ import annotations
-
 import cProfile
 import gc
 import random

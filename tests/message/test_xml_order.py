@@ -1,7 +1,5 @@
 """Elements are put into the order of their XML Schema, and nothing else changes."""
 
-from __future__ import annotations
-
 import random
 import re
 

@@ -1,7 +1,5 @@
 """The schema registry against Apicurio."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from urllib.request import Request, urlopen

@@ -1,7 +1,5 @@
 """The clients of a library: used again while they work, and all replaced when one has failed."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress

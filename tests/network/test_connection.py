@@ -1,7 +1,5 @@
 """The end of a connection."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 

@@ -1,7 +1,5 @@
 """The loop of a broker's source acknowledges what is stored, in order, and nothing else (R24)."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager, suppress
 

@@ -1,7 +1,5 @@
 """A bus gives a consumer its lag, and goes on after an item that lacks a part."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from types import ModuleType
 

@@ -1,7 +1,5 @@
 """`[bus] egress`. The only allowed host is 127.0.0.1; `localhost` is a refused name of the same server."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable

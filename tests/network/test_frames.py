@@ -1,7 +1,5 @@
 """Messages are found in a stream of bytes however it is cut, and a broken frame is never taken for a message."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """The servers of a peer keep their port over a restart, and end with their block."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from contextlib import closing

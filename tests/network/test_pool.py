@@ -1,7 +1,5 @@
 """The connections of a target: used again while they are sound, and honest about what was sent."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
 from pathlib import Path

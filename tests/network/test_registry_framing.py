@@ -1,7 +1,5 @@
 """Records with the id of their schema: the framing, references, the cache, and `esb schemas --register`."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The uses of one server share clients and a limit, and none of them can starve the others."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager

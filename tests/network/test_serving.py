@@ -1,7 +1,5 @@
 """Sources of framed protocols: accepting, refusing, reporting and stopping."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
 

@@ -1,7 +1,5 @@
 """A server's certificate is checked by the same rules on every Python."""
 
-from __future__ import annotations
-
 import ast
 import ssl
 from contextlib import suppress

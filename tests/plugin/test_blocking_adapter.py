@@ -1,7 +1,5 @@
 """A blocking component stays in one thread from its opening to its closing, and is asked to stop before it is forced."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 import threading

@@ -1,7 +1,5 @@
 """Attributes that plugins of users and the bus use of each other without a type in `esb`: their names stay."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import nullcontext
 from typing import Any

@@ -1,8 +1,6 @@
 """Lint, planning and trust follow from what a component declares: a copy of a shipped one under another name is treated
 like the original, and a wrong declaration or member is an error."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from contextlib import nullcontext

@@ -1,7 +1,5 @@
 """The hint for a missing library names that library, and never a package that somebody else may own."""
 
-from __future__ import annotations
-
 import re
 import sys
 import tomllib

@@ -1,7 +1,5 @@
 """Components that break their interface: a wrong result, a cancellation of their own, an async step."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The evidence of a partner comes from its good documents, and is bounded."""
 
-from __future__ import annotations
-
 import pytest
 
 from esb.message.trees.expected_documents import MAX_NAMES, is_web_page

@@ -1,7 +1,5 @@
 """Plugins of the configuration's folder: several files, names that esb ships too, and code that does not end."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """Durations, sizes, rates, shares, secrets and templates as options."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Code of others gets plain texts, and a text that it hands on keeps its type."""
 
-from __future__ import annotations
-
 import json
 import marshal
 from contextlib import nullcontext

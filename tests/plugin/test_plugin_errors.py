@@ -1,7 +1,5 @@
 """A plugin that fails takes down one message or itself, never the bus."""
 
-from __future__ import annotations
-
 from contextlib import asynccontextmanager, nullcontext
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Plugins that misbehave in a real process: one message fails, the bus and the other routes go on."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """Waiting for a processor is not computing (R18)."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

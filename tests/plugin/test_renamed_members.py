@@ -1,7 +1,5 @@
 """Each former name of the plugin interface is refused with the present one, and none is ignored."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """The hook `esb_secrets`, and the values that are kept of its readers."""
 
-from __future__ import annotations
-
 import threading
 from contextlib import suppress
 from pathlib import Path

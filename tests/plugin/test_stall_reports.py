@@ -1,7 +1,5 @@
 """The log names the route and the function that has blocked the event loop."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

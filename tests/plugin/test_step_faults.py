@@ -1,7 +1,5 @@
 """Invalid results of steps, each kind of answer of a target, and a large backlog beside live messages."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from typing import Any
 

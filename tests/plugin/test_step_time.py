@@ -1,7 +1,5 @@
 """`step_timeout` counts the time of the step itself (R18)."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

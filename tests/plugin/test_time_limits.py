@@ -1,7 +1,5 @@
 """Code that computes for ever, or blocks: one message or one delivery fails by name, and the others go on (R18)."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import threading

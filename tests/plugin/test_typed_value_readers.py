@@ -1,7 +1,5 @@
 """Readers of numbers, booleans, dates, durations and sizes give what a text means, or an error."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import date

@@ -1,7 +1,5 @@
 """An unavailable plugin stops the routes that need it, and no other. Its deliveries keep waiting (R11)."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,8 +1,6 @@
 """Bodies are read through `BodyFile`, which decrypts them. Code that opened their files itself would pass on the
 encrypted bytes, or miss a file that is being converted."""
 
-from __future__ import annotations
-
 import re
 
 from support.source_rules import Source, apply_rule, list_sources

@@ -2,8 +2,6 @@
 
 Marks come from parameters and fixtures too, so the rule reads the collected tests. `make test` collects them all."""
 
-from __future__ import annotations
-
 import pytest
 from support.tiers import COLLECTED, function_of, servers_of, tier_of
 

@@ -1,7 +1,5 @@
 """Each doubt in the source has one name, and the page of W481 has a row for each name."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """SQL uses `esb/engine/store/staged/inherited.py` for the columns that a part shares with its parent."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """On PyPI the name `esb` belongs to another project. Nothing in the repository may make pip fetch that package."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from functools import cache

@@ -3,8 +3,6 @@
 A decision reads a cause (`esb/message/causes.py`), a code or a field. The exceptions are listed here by function.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterable, Iterator

@@ -1,7 +1,5 @@
 """The core knows a shipped plugin by its declarations, never by its name or its module."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The public names are those of `esb.__all__`. All others may change."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import tomllib

@@ -1,7 +1,5 @@
 """No cell of an SQL row is read by its number. Unpack a short row, and read a long one through `Columns`."""
 
-from __future__ import annotations
-
 import ast
 
 import pytest

@@ -1,7 +1,5 @@
 """A field whose name in the code differs from its key keeps the key that stores and clients know."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec import Struct
 from msgspec.structs import fields

@@ -1,7 +1,5 @@
 """No module can turn the content of a message into code or objects."""
 
-from __future__ import annotations
-
 import ast
 
 from support.source_rules import Source, apply_rule, list_sources

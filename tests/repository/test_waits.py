@@ -1,7 +1,5 @@
 """A test waits for a condition, never for a number of seconds or of turns of the event loop."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterable, Iterator

@@ -2,8 +2,6 @@
 
 The checks share one set of containers, so each leaves them running."""
 
-from __future__ import annotations
-
 import shlex
 import time
 

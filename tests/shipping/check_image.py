@@ -1,7 +1,5 @@
 """The image runs alone, on a read-only file system."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

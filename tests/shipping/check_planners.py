@@ -1,7 +1,5 @@
 """Under load, planners start within the restrictions of the unit and of the container, and each order arrives."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager

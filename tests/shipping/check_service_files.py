@@ -1,7 +1,5 @@
 """The service and its users mean the same files, under today's unit and under that of the last release."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

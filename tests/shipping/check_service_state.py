@@ -1,7 +1,5 @@
 """systemd knows whether the bus is ready, has problems, cannot start, or has refused a change."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The service that the deployment page sets up delivers, survives a kill, and can be backed up and restored."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

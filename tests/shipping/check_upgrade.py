@@ -2,8 +2,6 @@
 
 The unit and the Compose file stay those of the last release, as they do for users who have changed theirs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The services of docker-compose.yml, in the checkout of an ordinary user."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The fixtures of the checks that run in the booted system. Each starts on a machine without esb."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The image alone, as the deployment page runs it, with the configuration `shop/routes.toml`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from shipping.programs import import_stand_ins

@@ -1,7 +1,5 @@
 """Builds esb from a source folder: the image, and the files for a machine without Docker."""
 
-from __future__ import annotations
-
 from functools import cache
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """esb as a service of systemd, with the project of `esb init`."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

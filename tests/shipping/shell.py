@@ -1,7 +1,5 @@
 """Runs commands in the booted system, and reads the commands of the manual. pytest shows them if a check fails."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from contextlib import redirect_stdout

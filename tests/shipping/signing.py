@@ -1,7 +1,5 @@
 """A route that signs with OpenPGP, which needs a secret, a temporary folder and further processes."""
 
-from __future__ import annotations
-
 from shipping.shell import Shell
 
 SEND_PAYMENT = "curl -fsS --data payment 127.0.0.1:8080/payments"

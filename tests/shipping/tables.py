@@ -1,7 +1,5 @@
 """Edits a table in the store of a running bus, as a user of the web page would."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

@@ -2,8 +2,6 @@
 
 `make docs-adapters` runs it."""
 
-from __future__ import annotations
-
 from support.adapter_promises import TABLE, format_tables
 from support.paths import ROOT
 

@@ -1,7 +1,5 @@
 """What each shipped source and target promises, and the table of docs/reference/adapters/README.md that shows it."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from tempfile import TemporaryDirectory

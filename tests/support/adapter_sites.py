@@ -1,7 +1,5 @@
 """The list of all adapters with their partners, and a bus that runs one of them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress

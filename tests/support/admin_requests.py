@@ -1,7 +1,5 @@
 """Requests to each endpoint and page of the bus in `rights_bus.py`. They are made from the routes of the application."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -1,7 +1,5 @@
 """Senders of groups and sequences, and the checks of what arrives after kills."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

@@ -1,7 +1,5 @@
 """Seeded changes of a document: other spellings, absent and repeated parts, odd values, and faults."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterator

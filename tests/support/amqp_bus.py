@@ -1,7 +1,5 @@
 """A bus with the amqp adapter on a real broker of "another system", and what that system sends to it."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """A scripted laboratory analyser that speaks ASTM E1381, written without the code of esb."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import tty

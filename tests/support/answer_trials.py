@@ -2,8 +2,6 @@
 
 The API gives its odd answer once to each request that has the second record, and accepts a repeat."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """A bus in this process, with a listener, for tests against scripted HTTP peers."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path

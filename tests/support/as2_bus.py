@@ -1,7 +1,5 @@
 """A bus with AS2 partners: each document of a partner becomes a file, and each posted one goes to a partner."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A bus in the test's process, and an AS2 partner whose messages and receipts a test can vary."""
 
-from __future__ import annotations
-
 import gzip
 import time
 from base64 import b64decode

@@ -1,7 +1,5 @@
 """A scripted service of AWS on the loopback, and components that are opened against it or against a real server."""
 
-from __future__ import annotations
-
 import inspect
 import json
 from collections.abc import AsyncIterator, Callable

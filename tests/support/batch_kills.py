@@ -1,7 +1,5 @@
 """A bus that sends batches and is killed again and again."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

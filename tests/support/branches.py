@@ -1,7 +1,5 @@
 """Branches with equal tables, which one route reads."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A configuration with the targets that build their requests."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

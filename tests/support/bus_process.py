@@ -1,7 +1,5 @@
 """The real `esb run` as a process, and two targets that misbehave: what acceptance tests are made of."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

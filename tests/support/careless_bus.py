@@ -1,7 +1,5 @@
 """A bus in which each kind of step, target and source puts a value of the message into its error, without quotes."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager

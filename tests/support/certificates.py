@@ -1,7 +1,5 @@
 """A certificate authority and its certificates for one test. They need no openssl command, which Debian may lack."""
 
-from __future__ import annotations
-
 import ssl
 from datetime import UTC, datetime, timedelta
 from ipaddress import ip_address

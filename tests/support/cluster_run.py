@@ -1,7 +1,5 @@
 """The crash run of two nodes on RabbitMQ: acknowledged messages are counted at the targets."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

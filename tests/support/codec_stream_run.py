@@ -1,7 +1,5 @@
 """Run as a process: splits a large generated file and prints what it cost, as JSON: KIND MEGABYTES [CHUNK]."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import sys

@@ -1,7 +1,5 @@
 """A bus of its own process in a folder, and the command line in front of it."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

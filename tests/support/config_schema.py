@@ -1,7 +1,5 @@
 """The schema that `esb check --schema` prints, asked as an editor does."""
 
-from __future__ import annotations
-
 import jsonschema_rs
 import msgspec
 import tomli

@@ -1,7 +1,5 @@
 """cel-spec's conformance cases: their values as ours, their bindings as a scope, and how each one went."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Iterator, Mapping

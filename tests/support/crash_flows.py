@@ -1,8 +1,6 @@
 """The flows of the crash run: a route or two for every pattern of docs/tasks/patterns that keeps, asks or chooses something,
 what is sent into each, and what must come of it at which target."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Sends messages through the flows of the crash run, and compares the results exactly."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

@@ -1,8 +1,6 @@
 """The crash run and its checker: load from HTTP and files, failing targets, SIGKILL at random instants, and a count of
 what was acknowledged against what arrived (a total queue: lost, unexpected, altered)."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

@@ -1,7 +1,5 @@
 """A CRM whose responses a test chooses, and a route that looks customers up there."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

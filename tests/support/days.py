@@ -1,7 +1,5 @@
 """Evaluates expressions, and runs small configurations, on a bus in Berlin."""
 
-from __future__ import annotations
-
 import json
 from datetime import datetime
 from pathlib import Path

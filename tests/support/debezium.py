@@ -1,7 +1,5 @@
 """Schemas and events of a table `parcels`, in the forms that Debezium's connector for PostgreSQL writes."""
 
-from __future__ import annotations
-
 import io
 import json
 from typing import Any

@@ -1,7 +1,5 @@
 """Configurations that convert whole documents, with their messages: generated ones, and the public files."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

@@ -1,8 +1,6 @@
 """Documents run as a reader would: blocks of a page in order, each command in one shell with a terminal, and what it
 prints held against what the page shows."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import http.server

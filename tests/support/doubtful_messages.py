@@ -1,7 +1,5 @@
 """A route and a message for each of several doubts."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

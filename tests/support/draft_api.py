@@ -1,7 +1,5 @@
 """Calls the endpoints of drafts as one of the users of `draft_config.py`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from support.users import bearer

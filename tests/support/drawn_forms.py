@@ -1,7 +1,5 @@
 """A person at the page without a browser: opens pages, and sends their forms as they were drawn."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any

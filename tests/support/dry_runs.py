@@ -1,7 +1,5 @@
 """Runs `esb send --dry` with a small configuration, and returns what each target would get."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

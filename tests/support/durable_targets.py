@@ -1,7 +1,5 @@
 """Opens a shipped target against the stand-in of its sample, for the tests of what makes a delivery durable."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterator
 from contextlib import AbstractContextManager, asynccontextmanager, contextmanager

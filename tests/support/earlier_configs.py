@@ -1,7 +1,5 @@
 """Makes the configurations in a data folder look as an earlier release has stored them."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Small messages of EDIFACT and X12 for tests, written as their segments."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from esb_plugins.formats.edi.codec import EdiCodec

@@ -1,8 +1,6 @@
 """A pytest plugin that makes new stores as copies of one empty store. All migrations for each of them would take a
 tenth of the time of the tests. Stores of other processes, and of other versions, are built as always."""
 
-from __future__ import annotations
-
 import sqlite3
 import threading
 from collections.abc import Iterator

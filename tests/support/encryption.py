@@ -1,7 +1,5 @@
 """Switches `[bus] encrypt` on in the configuration of a test."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The example of a step component, as the configuration gives it."""
 
-from __future__ import annotations
-
 from msgspec import convert
 from msgspec.structs import fields
 

@@ -1,7 +1,5 @@
 """The scope of a message, and shortcuts to evaluate an expression in it."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from decimal import Decimal
 from typing import Any, Final

@@ -1,8 +1,6 @@
 """The ways in which the partner of an adapter fails. Each class stands between an adapter and the peer of its sample:
 `lead` gives the settings that lead the adapter there, and `failing` lets the partner fail during a block."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """An event loop for tests of long time limits with real sockets and threads."""
 
-from __future__ import annotations
-
 import asyncio
 import selectors
 import time

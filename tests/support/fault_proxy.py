@@ -1,7 +1,5 @@
 """A TCP proxy that misbehaves on demand: it delays, swallows, cuts; it never changes a byte."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress

@@ -1,7 +1,5 @@
 """Helpers of the fault tests: a small bus as a process, system calls that fail or kill under strace, and waits."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

@@ -1,7 +1,5 @@
 """A plugin that does everything a plugin must not do, when a message or its option tells it to."""
 
-from __future__ import annotations
-
 import asyncio
 import locale
 import logging

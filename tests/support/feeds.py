@@ -1,7 +1,5 @@
 """Sources of a plugin, for which a test acts."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, nullcontext
 from pathlib import Path

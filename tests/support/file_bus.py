@@ -1,7 +1,5 @@
 """A bus in this process that reads files from the folder `drop`."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path

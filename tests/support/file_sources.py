@@ -1,7 +1,5 @@
 """One folder behind each source that reads files, on a stand-in for its server."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

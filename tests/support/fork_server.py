@@ -4,8 +4,6 @@ A request is a marshalled (arguments of Python, folder, environment) with the th
 process id, and at its end its exit code and processor time. A process is killed when its client has gone.
 """
 
-from __future__ import annotations
-
 import atexit
 import ctypes
 import gc

@@ -4,8 +4,6 @@ Forks share their imports and their hash seed. A test of the start itself, of im
 `subprocess.Popen`. With ESB_TEST_FORK=0 every process is a new Python.
 """
 
-from __future__ import annotations
-
 import atexit
 import marshal
 import os

@@ -3,8 +3,6 @@
 Their imports would cost more than the rest of a test. The pid of such a process is that of a stand-in, so the planners,
 which tests stop by signals, are no forks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Draws calls with formats of dates and numbers, and values for them: good ones, damaged ones, and other types."""
 
-from __future__ import annotations
-
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from random import Random

@@ -1,7 +1,5 @@
 """Lets a bus store its keys as the releases did that had not normalised them: `100.0` and `100` were two keys."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any

@@ -1,7 +1,5 @@
 """A bus whose disk fills up."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

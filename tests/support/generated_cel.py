@@ -1,7 +1,5 @@
 """Expressions made at random from a small grammar, for comparing two engines: missing fields and overflow included."""
 
-from __future__ import annotations
-
 import random
 import re
 from typing import Any, Final

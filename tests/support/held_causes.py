@@ -1,7 +1,5 @@
 """A bus with a route for each common cause of a hold, and a partner that answers by the path of a request."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """The actions on held items, directly on an open store: each is the transaction that the admin API makes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """A route that hides the field `email`, and a step that stands for a decryption."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from contextlib import nullcontext
 from typing import Any

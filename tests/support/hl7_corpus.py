@@ -1,7 +1,5 @@
 """The HL7 files of the corpora. Three of them are not messages."""
 
-from __future__ import annotations
-
 import json
 
 from support.paths import CORPORA

@@ -1,7 +1,5 @@
 """HL7 messages that are given by the names of their segments, and the outlines of their trees."""
 
-from __future__ import annotations
-
 from typing import Any
 
 

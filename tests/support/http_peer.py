@@ -1,7 +1,5 @@
 """A scripted HTTP peer on a raw socket: it reads requests as they are and answers with the given bytes."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ssl

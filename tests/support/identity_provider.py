@@ -7,8 +7,6 @@ It has discovery, a JWKS with rotation, tokens by client credentials, introspect
 PKCE. `/authorize` shows no form: it signs in `person` and redirects.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import secrets

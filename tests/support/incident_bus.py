@@ -1,7 +1,5 @@
 """A bus in an incident: one target is down, one refuses the login, one rejects, and messages are held."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import shlex

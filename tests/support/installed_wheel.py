@@ -1,7 +1,5 @@
 """The built wheel, installed once outside the source tree."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

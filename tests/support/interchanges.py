@@ -1,7 +1,5 @@
 """Configurations and interchanges for the tests of control numbers and acknowledgements."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from typing import Any

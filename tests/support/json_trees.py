@@ -1,7 +1,5 @@
 """Draws trees for the writer of JSON and documents for its reader, also faulty ones."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Copies of the store after each commit, as a kill at that point would leave it."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Seeded configurations with many routes between named systems."""
 
-from __future__ import annotations
-
 import random
 
 NAMES = ("erp", "shop", "crm", "warehouse", "bank", "carrier", "billing", "hr", "plant", "reports", "archive", "portal")

@@ -1,7 +1,5 @@
 """Counts the configurations, tasks, threads and descriptors that repeated work leaves in this process."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import re

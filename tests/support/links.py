@@ -1,7 +1,5 @@
 """A configuration for each kind of link and edge by which a message reaches a target."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from esb import Reply

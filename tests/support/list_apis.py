@@ -1,7 +1,5 @@
 """Web APIs with lists, on a free port of this machine: any habit, and a CRM that behaves like Salesforce's REST API."""
 
-from __future__ import annotations
-
 import json
 import re
 import threading

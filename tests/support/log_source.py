@@ -1,7 +1,5 @@
 """A plugin with the source `log`: a broker with offsets, whose state is the file `log.json` of the configuration."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

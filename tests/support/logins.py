@@ -1,7 +1,5 @@
 """A configuration with a login and a target, opened without a bus; and a server that behaves like SAP Gateway."""
 
-from __future__ import annotations
-
 import asyncio
 import http.server
 import threading

@@ -1,7 +1,5 @@
 """A disk whose power can be cut: ext4 on a loop device, with an image of its own."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

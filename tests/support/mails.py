@@ -1,7 +1,5 @@
 """Mails for the tests of the sources, made by Python's own library."""
 
-from __future__ import annotations
-
 import base64
 import io
 import zipfile

@@ -3,8 +3,6 @@
 Each bus has doubles and a virtual clock, so half an hour of traffic takes seconds.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

@@ -1,7 +1,5 @@
 """Compiles maps from their tables, without a configuration."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

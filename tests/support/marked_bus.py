@@ -1,7 +1,5 @@
 """A bus whose messages have marked hidden values: in many formats and encodings, and with each fate."""
 
-from __future__ import annotations
-
 import base64
 import gzip
 import json

@@ -1,7 +1,5 @@
 """Sends marked values through every pattern of the crash run, and finds the marks in the files of a folder."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

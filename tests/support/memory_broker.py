@@ -1,8 +1,6 @@
 """A broker in memory that does what the real one may do at its worst: it has frames twice, answers nothing, cuts
 connections and gives what was not acknowledged to another node."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import deque

@@ -1,7 +1,5 @@
 """The outcome of a message, and whether the accounting balances."""
 
-from __future__ import annotations
-
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.outbox.engine_queries import message_state
 from esb.testing.harness import Harness

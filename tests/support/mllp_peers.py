@@ -1,7 +1,5 @@
 """Messages, senders and receivers for tests of `mllp`."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, closing, suppress

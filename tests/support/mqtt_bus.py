@@ -1,7 +1,5 @@
 """Configurations for the mqtt adapter, and a broker that does only what a test tells it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Runs pytest from within a test, for the tests of the plugins in this folder."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Nodes of one group in this process, on a real broker: their targets are doubles that all of them share."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 from collections.abc import AsyncIterator, Mapping

@@ -3,8 +3,6 @@
 The old release writes all files, also those of `esb init` and `esb plugin new`. No bus is started: a message that the
 page sends or explains goes into a dry run."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import marshal

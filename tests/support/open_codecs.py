@@ -1,7 +1,5 @@
 """Codecs for tests, made from options as a configuration gives them."""
 
-from __future__ import annotations
-
 import codecs
 from collections.abc import Iterator, Mapping
 from pathlib import Path

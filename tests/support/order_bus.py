@@ -1,7 +1,5 @@
 """A bus with one route for orders and one target, and what tests do with it."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from collections.abc import AsyncIterator

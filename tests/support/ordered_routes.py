@@ -1,7 +1,5 @@
 """Routes with `order_by`, and two targets that note the order of their requests."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A receiver of OTLP over HTTP on the loopback, which keeps the spans that it gets."""
 
-from __future__ import annotations
-
 import ssl
 import threading
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The sentences in which releases up to 0.3 stored facts, and the reasons of users that resemble them."""
 
-from __future__ import annotations
-
 UID = "0195b6e2-7c1a-7d3e-8f00-5a1b2c3d4e5f"
 BATCH = "0123456789abcdef0123456789abcdef.erp"
 PLAN = "ab" * 32

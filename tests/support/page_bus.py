@@ -1,7 +1,5 @@
 """A running bus with its page on a port of the loopback, and a tab of a browser that shows it."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager

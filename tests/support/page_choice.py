@@ -3,8 +3,6 @@
 These are the tests that name the page, in any tier but `soak`, and the quick rules for all pages.
 """
 
-from __future__ import annotations
-
 import inspect
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Reads one page of a running bus, without a browser."""
 
-from __future__ import annotations
-
 from aiohttp.test_utils import TestClient, TestServer
 
 from esb.admin.api.http_api import AdminApi

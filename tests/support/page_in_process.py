@@ -1,7 +1,5 @@
 """A page run without a shell of its own: its files in the folder that the test stands in, its commands in this process."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import subprocess

@@ -1,7 +1,5 @@
 """Steps that a person takes on any page."""
 
-from __future__ import annotations
-
 from playwright.async_api import Page, expect
 from support.users import PASSWORD
 

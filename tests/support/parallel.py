@@ -4,8 +4,6 @@ With pytest-xdist each process collects all tests again, and any process may get
 names of pytest are used, as in its other plugins that fork: `runtestprotocol` and `_tmp_path_factory`.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

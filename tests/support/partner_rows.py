@@ -1,7 +1,5 @@
 """A configuration whose partners are rows of a lookup."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from support.users import USERS, user_section

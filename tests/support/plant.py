@@ -1,7 +1,5 @@
 """The configuration of a small plant, and traffic for it."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

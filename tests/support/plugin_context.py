@@ -1,7 +1,5 @@
 """A Context with small services behind it, and an `accept` that remembers: for tests of one plugin without a bus."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """A bus with a step or a target that kills its process."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from support.bus_process import BusProcess

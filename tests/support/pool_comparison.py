@@ -1,7 +1,5 @@
 """Runs a configuration with the pool of planners forced on and without it, and compares all that the two buses show."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import sqlite3

@@ -5,8 +5,6 @@ against other test runs on the machine: a port that was found free stays free un
 server is down.
 """
 
-from __future__ import annotations
-
 import atexit
 import itertools
 import os

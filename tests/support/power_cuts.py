@@ -1,7 +1,5 @@
 """A bus on a loop disk that holds every kind of message, with its senders and targets on other disks."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import itertools

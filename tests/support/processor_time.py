@@ -1,7 +1,5 @@
 """A pytest plugin that lists the test files that cost the most processor time, with that of their ended processes."""
 
-from __future__ import annotations
-
 import os
 from collections import Counter
 from collections.abc import Generator

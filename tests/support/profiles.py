@@ -1,7 +1,5 @@
 """Counts calls, for tests of speed that use no clock."""
 
-from __future__ import annotations
-
 from collections import Counter
 from cProfile import Profile
 

@@ -1,7 +1,5 @@
 """A bus with one route of each kind whose requests only read."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
 

@@ -1,7 +1,5 @@
 """A bus whose route ends each message with another reason of `own_sentences`."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

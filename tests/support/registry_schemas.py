@@ -1,7 +1,5 @@
 """Schemas with references in the three languages of a registry, and a body for each."""
 
-from __future__ import annotations
-
 import json
 from decimal import Decimal
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A bus with users whose target rejects orders, for tests of the forms of held items."""
 
-from __future__ import annotations
-
 import base64
 import json
 from typing import Any

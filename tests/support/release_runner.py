@@ -4,8 +4,6 @@ old_programs.py, release_trials.py and test_documents_of_the_last_release.py.
 A request is a marshalled (name of a function, arguments). The script imports only names that every release since 0.3 has.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import logging

@@ -1,7 +1,5 @@
 """Gives two releases the same routes and the same messages, and lists each message whose outcome differs."""
 
-from __future__ import annotations
-
 import json
 import tempfile
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """An order that is created and then not confirmed, and its repair."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

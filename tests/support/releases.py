@@ -1,7 +1,5 @@
 """The stores that earlier releases have written, where the archives of `.ci/compat` are present, and their source."""
 
-from __future__ import annotations
-
 import os
 import runpy
 import shutil

@@ -1,7 +1,5 @@
 """Opens the sources and targets `sftp`, `ftp` and `smb` on a server of the tests, without a bus."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Measures `sftp`, `ftp` or `smb` beside the bare library, for the benchmarks. No login counts."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Awaitable, Callable
 from typing import Any

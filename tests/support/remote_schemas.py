@@ -1,8 +1,6 @@
 """Schemas that cases of the JSON Schema Test Suite refer to on a server of theirs: made anew from what the cases say of
 them, since the corpora have the cases alone."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any, Final

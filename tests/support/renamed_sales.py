@@ -1,7 +1,5 @@
 """A table whose route and target get other names."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

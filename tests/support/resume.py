@@ -2,8 +2,6 @@
 
 `--last-failed` cannot do this. It knows nothing of a run that was killed, and leaves out the tests that never began."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

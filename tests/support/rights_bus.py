@@ -1,7 +1,5 @@
 """A bus with a marked value behind each right, and a user for each set of rights."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Sets the free space of a `small_disk`."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

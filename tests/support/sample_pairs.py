@@ -1,8 +1,6 @@
 """Pairs of samples for `esb new map`. Each function has the true mapping, and makes a pair from its arguments. The
 first pair is the sample. The second one shows whether the rules hold for other documents."""
 
-from __future__ import annotations
-
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from zoneinfo import ZoneInfo

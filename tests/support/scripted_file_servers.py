@@ -1,7 +1,5 @@
 """SFTP and FTP servers inside the process of a test, which behave as the test says."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """A schema registry with Confluent's API in a thread, which fails as a test says."""
 
-from __future__ import annotations
-
 import json
 import ssl
 import threading

@@ -1,7 +1,5 @@
 """A stand-in for the notification socket of systemd."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress

@@ -1,7 +1,5 @@
 """For each protocol with sessions, a server that checks the password and counts the attempts to log in."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Runs the steps of a route over one document without a bus."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import cache
 from typing import Any

@@ -1,7 +1,5 @@
 """Ten targets with one login, and their partner."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """The SQLite database of a shop, and the refresh of the lookups that read it."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from collections.abc import Callable, Coroutine, Sequence

@@ -1,7 +1,5 @@
 """A clock for tests of delays."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 

@@ -1,7 +1,5 @@
 """Small configurations for tests of the loader: what is wrong with them, each problem as `line:column CODE message; hint`."""
 
-from __future__ import annotations
-
 from functools import cache
 from pathlib import Path
 from tempfile import TemporaryDirectory

@@ -1,7 +1,5 @@
 """Reduces a screenshot to 256 colours, which takes less than half the bytes. Chromium decodes it."""
 
-from __future__ import annotations
-
 import base64
 import math
 import struct

@@ -1,7 +1,5 @@
 """aiosmtpd as the mail server of a test, on the test's own event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """A small WSDL that a test varies, and the target `soap` for it against a scripted peer."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """A SOAP service for tests. It shares no code with the adapter: zeep reads and checks what it gets."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Any

@@ -3,8 +3,6 @@
 So `make check` parses only the files that have changed. All rules share one tree and one walk of each file.
 """
 
-from __future__ import annotations
-
 import ast
 import gc
 import hashlib

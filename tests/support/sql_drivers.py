@@ -1,7 +1,5 @@
 """The databases of the tests for lists, each by its own driver and through ODBC."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Opens the target or the source `sql` without a bus."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """For each option of a step: two values, and the result that only the second one gives."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The other side of the adapter `stomp`: a client of another maker for a real broker, and a scripted broker."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import AsyncIterator, Callable

@@ -1,7 +1,5 @@
 """Messages, outcomes and stores as the tests of the store need them."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from collections.abc import AsyncIterator, Sequence

@@ -1,7 +1,5 @@
 """The invariants of the outbox: what holds after every transaction, whatever has happened in it."""
 
-from __future__ import annotations
-
 import sqlite3
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Accepts messages one by one in a store and prints each outcome. store/test_failing_disk.py runs it under strace."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

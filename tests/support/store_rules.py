@@ -1,8 +1,6 @@
 """A pytest plugin that checks the invariants of every store that a test closes in its own process. A test that writes
 rows by hand, or damages its store, has the mark `damages_store`."""
 
-from __future__ import annotations
-
 import pytest
 from support.store_invariants import find_broken_rules
 

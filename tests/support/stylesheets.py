@@ -1,7 +1,5 @@
 """Small stylesheets, and a configuration with one route around them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from pathlib import Path

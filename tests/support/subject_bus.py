@@ -1,8 +1,6 @@
 """A bus in which the messages of several people go through every kind of step and outcome. Each value of a person has
 that person's mark, so that a search of the files finds all that is left."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

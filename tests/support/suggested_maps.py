@@ -1,7 +1,5 @@
 """Suggests maps for samples, and runs them on other documents."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import cache
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A bus with one table of each kind, and its admin API as each user sees it."""
 
-from __future__ import annotations
-
 import errno
 import json
 from collections.abc import AsyncIterator, Mapping

@@ -1,7 +1,5 @@
 """Random edits of a table whose rows keep their true identities, and a judge of what a merge makes of two of them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import combinations, count
 from random import Random

@@ -1,7 +1,5 @@
 """A configuration with a lookup that needs approval and a routing table that does not, and their editors."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from support.users import SECTIONS, user_section

@@ -1,7 +1,5 @@
 """Finds the place where two long texts begin to differ."""
 
-from __future__ import annotations
-
 from itertools import takewhile
 
 

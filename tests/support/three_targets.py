@@ -1,7 +1,5 @@
 """A configuration with the targets `arch`, `x` and `y`, to which a test adds its routes."""
 
-from __future__ import annotations
-
 from esb.engine.store.outbox.engine_queries import message_state
 from esb.testing.harness import Harness
 

@@ -1,7 +1,5 @@
 """A pytest plugin that puts each test into one tier, and keeps servers out of the tiers that promise to need none."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

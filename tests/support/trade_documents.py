@@ -1,8 +1,6 @@
 """Seeded documents like those of trade, and what their conversions must give: an order in the manner of UBL, and a wide
 CSV file. Each seed has other values and other optional parts. The jobs of benchmarks/peers use them too."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import date, datetime, timedelta
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Starts the bus of a baseline with all its workers in one process, without its sources and its other systems."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

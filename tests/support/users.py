@@ -1,7 +1,5 @@
 """Users of each role for a configuration, and how a test signs in as one."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

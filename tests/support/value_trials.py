@@ -1,7 +1,5 @@
 """Trials of expressions and writers: each gets values in many spellings, from each format."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Mapping, Sequence

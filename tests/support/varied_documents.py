@@ -1,8 +1,6 @@
 """Seeded documents and steps for each format that can be read in several ways. The documents are valid: their fields
 come in any order, some are absent, and their lists have no item, one, or several."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping, Sequence
 from io import BytesIO

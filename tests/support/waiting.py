@@ -1,7 +1,5 @@
 """Waits of tests. A test waits for a condition, never for a number of seconds."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import time

@@ -1,8 +1,6 @@
 """The ways in which esb reads and plans a body. Each is a faster or leaner way to the result of the plain one: the
 whole tree from the general parser, alone, on the event loop. Add each new way to `WAYS`."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """An invoice with its wanted result, and the requests of the workbench."""
 
-from __future__ import annotations
-
 import base64
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Steps on the page of the workbench."""
 
-from __future__ import annotations
-
 from playwright.async_api import Locator, Page, expect
 from support.page_bus import check_accessibility, take_screenshots
 

@@ -1,7 +1,5 @@
 """Workbooks for tests: as a library writes them, or from XML as other programs write it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from io import BytesIO
 from typing import Any

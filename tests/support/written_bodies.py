@@ -1,7 +1,5 @@
 """Sends one body through a route, and gives what the target gets."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from esb.testing.harness import open_harness

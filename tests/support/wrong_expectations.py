@@ -1,8 +1,6 @@
 """Adds copies of each `[[test]]` that expect something slightly different. A comparison that has become weaker passes
 such a copy."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from decimal import Decimal
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A bus whose configuration names a wrong plant, with orders that wait for its paused target."""
 
-from __future__ import annotations
-
 import json
 import secrets
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Trees as the XML codec makes them, for property tests."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import strategies as st

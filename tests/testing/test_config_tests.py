@@ -1,7 +1,5 @@
 """`[[test]]`: passing and failing tests, and the text of a failure (R20)."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Parts that no test exercises, and generated tests."""
 
-from __future__ import annotations
-
 import tomllib
 from pathlib import Path
 

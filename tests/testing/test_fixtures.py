@@ -1,7 +1,5 @@
 """The fixtures that esb brings for pytest, as the author of a plugin uses them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The harness knows when its bus is at work."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Probes take the route of real messages, end at stand-ins, and count in the accounts but in no metric (R19)."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import inspect

@@ -1,7 +1,5 @@
 """`esb record` saves traffic without its personal data, and `esb mock` stands in for the recorded systems."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

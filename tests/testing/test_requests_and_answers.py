@@ -1,7 +1,5 @@
 """A `[[test]]` sees the request that a target builds, and reads an answer as the target does."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Samples are varied as their schema allows, and each cause of a refusal is named once."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`bodies` with a file or a text: the result is compared by its content."""
 
-from __future__ import annotations
-
 import io
 import json
 from pathlib import Path

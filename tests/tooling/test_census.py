@@ -1,7 +1,5 @@
 """The census of `support/leftovers.py` finds each kind of leak, and takes nothing else for one."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import threading

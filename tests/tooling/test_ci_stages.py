@@ -1,7 +1,5 @@
 """One run of CI lists all failures, and `--failed` repeats only those."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The proxy between an adapter and its partner lets no connection escape an outage."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """A run in several processes reports each test once, and hides no failure."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A run that was killed continues with the tests that have not passed."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The tiers of the tests add up to the whole, and a test gets no server without its mark."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """HTTP in, HTTP out: FastStream keeps nothing itself, so a confirmed message in a queue is what is answered for."""
 
-from __future__ import annotations
-
 import os
 from typing import Any
 

@@ -1,8 +1,6 @@
 """Kafka topic to topics: idempotent with acks=all, and a commit after the confirm. Each partition has a consumer; with
 BATCHES one consumer takes many records at once."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 

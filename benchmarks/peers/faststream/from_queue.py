@@ -1,7 +1,5 @@
 """RabbitMQ queue to queue: persistent, confirmed, acknowledged after the confirm, many messages at once."""
 
-from __future__ import annotations
-
 import os
 
 import uvloop

@@ -1,7 +1,5 @@
 """An order, from XML and from JSON, by hand: the fastest way that Python has, lxml and msgspec."""
 
-from __future__ import annotations
-
 import msgspec
 from lxml import etree
 

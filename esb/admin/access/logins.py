@@ -2,8 +2,6 @@
 counted, and slows down further attempts from its address.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hmac
 import logging

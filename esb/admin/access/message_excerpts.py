@@ -1,7 +1,5 @@
 """The business keys and looked-up values that an endpoint shows to people without the right to see payloads. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any, Final
 

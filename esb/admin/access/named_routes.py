@@ -1,8 +1,6 @@
 """Finds the routes that a request names, and refuses those for which the caller lacks the right. A refusal does not say
 whether a name exists."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Iterable
 from typing import Any

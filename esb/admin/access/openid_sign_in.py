@@ -1,7 +1,5 @@
 """The two requests by which a browser signs in at a provider of OpenID Connect."""
 
-from __future__ import annotations
-
 import hmac
 import re
 import secrets

@@ -4,8 +4,6 @@ Each `in_...` function removes the entries of other routes from the response of 
 whole bus, or about a shared target, only the fields that are named here remain.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any, Final
 

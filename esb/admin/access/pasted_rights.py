@@ -1,8 +1,6 @@
 """The rights for the result of a pasted message. Such a message is the person's own, but its route adds to it: values
 that a key opens or makes, stored bodies, and rows of tables."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from typing import Any, Final
 

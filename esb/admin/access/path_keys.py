@@ -4,8 +4,6 @@ A key can be a value, as in `body.accounts.DE89370400.limit`. So a path keeps on
 one of its contracts has.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Collection, Mapping

@@ -1,7 +1,5 @@
 """Writes each view of message content to the journal, with its user."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping, Sequence
 from typing import Any, Final

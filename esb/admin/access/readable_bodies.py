@@ -1,7 +1,5 @@
 """Decides whether masking would find all hidden values of a body. If not, the body is withheld. Pure functions."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Finds the refused attempts among the responses of the admin API and the page, whichever check has refused them."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from typing import Final
 from urllib.parse import unquote

@@ -1,7 +1,5 @@
 """Writes refused logins and refused requests to the journal. A flood is counted, so that it cannot fill the store."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import Counter

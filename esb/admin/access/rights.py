@@ -1,7 +1,5 @@
 """The caller of a request, and the checks of the caller's rights."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, get_args
 

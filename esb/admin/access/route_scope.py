@@ -1,8 +1,6 @@
 """Runs an endpoint for a caller whose rights are limited to routes. This happens in each worker and node, because only
 the store that has a message knows its route."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from fnmatch import fnmatchcase
 from typing import Any, Final

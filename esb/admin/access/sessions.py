@@ -1,7 +1,5 @@
 """The sessions of browsers. They are in memory only: a restart ends them."""
 
-from __future__ import annotations
-
 import secrets
 from typing import Final
 

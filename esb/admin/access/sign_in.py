@@ -1,8 +1,6 @@
 """Signing in at `[bus] admin`: finds the caller of each request by its key or its session, and refuses forged
 requests."""
 
-from __future__ import annotations
-
 import hmac
 import logging
 import re

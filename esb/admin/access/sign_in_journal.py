@@ -1,7 +1,5 @@
 """Writes the sign-ins that succeed to the journal."""
 
-from __future__ import annotations
-
 import logging
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The types of the fields that a user without the right to payloads gets in another form than a `Reason`. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Annotated, Any, Final

@@ -1,7 +1,5 @@
 """The addresses of the admin API, for the bus that opens them and for the commands that connect."""
 
-from __future__ import annotations
-
 import logging
 import os
 import socket

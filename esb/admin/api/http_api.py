@@ -1,8 +1,6 @@
 """The admin API over HTTP: on a Unix socket with mode 0600, and on TCP with a key. Requests that a browser could be
 tricked into are refused."""
 
-from __future__ import annotations
-
 import json
 import logging
 import re

@@ -1,7 +1,5 @@
 """Asks the other workers and nodes, and answers the requests of other nodes."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

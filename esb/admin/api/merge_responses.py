@@ -1,7 +1,5 @@
 """Merges the responses of several workers or nodes into one. Pure functions."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

@@ -4,8 +4,6 @@ Without a mark, numbers are added, booleans are combined by "and", lists are joi
 empty counts. Any function of the values can be a mark: `Annotated[int, min]`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import cache
 from types import UnionType

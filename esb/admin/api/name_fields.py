@@ -4,8 +4,6 @@ Only a field that its TypedDict declares as a name is changed, by a mark or by b
 are never searched, because users and partners word many of them: a sentence gets the written name where it is made.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import cache
 from types import UnionType

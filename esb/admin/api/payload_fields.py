@@ -4,8 +4,6 @@ A TypedDict declares such a field by a mark. Its text is never searched for valu
 many reasons: the whole text is replaced by one that is made of other fields.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import cache
 from types import UnionType

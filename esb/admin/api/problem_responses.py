@@ -1,7 +1,5 @@
 """Maps errors to HTTP statuses and problem details (RFC 9457)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from esb.errors import ConfigError, EsbError, Invalid, StoreError, counted

@@ -1,7 +1,5 @@
 """Decides whether this esb can work with a running bus or node of another release."""
 
-from __future__ import annotations
-
 import json
 from typing import Final
 

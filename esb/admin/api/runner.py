@@ -1,7 +1,5 @@
 """The HTTP server of the admin API and the page."""
 
-from __future__ import annotations
-
 import logging
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Changes the running configuration: applies a plan, reloads the files, rolls back, and keeps the history."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence

@@ -1,8 +1,6 @@
 """Signatures for configuration changes: with `[bus] approve`, a plan needs the approval of several API keys before it
 can be applied."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Collection

@@ -3,8 +3,6 @@
 Each apply starts the canary again from its file, so its results are part of the effect.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

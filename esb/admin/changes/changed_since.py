@@ -1,7 +1,5 @@
 """Finds the routes whose events and replies may differ from those under an earlier configuration."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection
 from functools import partial

@@ -1,7 +1,5 @@
 """The plan: the changes of the configuration on disk, and their effect on waiting and recent messages."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections import Counter

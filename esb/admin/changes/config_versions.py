@@ -1,8 +1,6 @@
 """Endpoints for the running configuration: its history, applying a plan, approvals, rollback, and new plans for waiting
 deliveries."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial

@@ -3,8 +3,6 @@
 Changed files are loaded once, by a process of its own: their plugins must not run in the bus before they are applied.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Keeps a start with another environment from sending the messages of a store to the addresses of that environment."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The warnings of features about a change of the configuration."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from esb.config.model import Config

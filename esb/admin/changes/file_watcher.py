@@ -1,7 +1,5 @@
 """`[bus] reload = "watch"`: applies the configuration as soon as its files are written completely."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable

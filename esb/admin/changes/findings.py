@@ -1,7 +1,5 @@
 """Refuses a new configuration that has blocking findings. A stored configuration is never refused for them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import datetime
 

@@ -1,7 +1,5 @@
 """Says which memory stays behind when a change of the configuration moves a home."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import chain
 

@@ -1,7 +1,5 @@
 """The impact of a change on stored messages, as the plan and the canary show it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Annotated, TypedDict
 

@@ -1,7 +1,5 @@
 """Words for the impact of a change, from the response of a plan or a canary. Commands and pages share them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 

@@ -2,8 +2,6 @@
 
 They are written into its texts. So the result has its own hash, and a restart loads it like any other configuration."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from copy import deepcopy

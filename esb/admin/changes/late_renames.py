@@ -1,7 +1,5 @@
 """Finds a `was` that a renamed route lacks, or that is written after the route has run without it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 

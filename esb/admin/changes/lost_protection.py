@@ -2,8 +2,6 @@
 
 Each way from a route to a recipient is compared as a whole, so that a step may move along its way."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator

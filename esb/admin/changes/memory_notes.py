@@ -1,7 +1,5 @@
 """The notes of a plan or a rollback on renames, and on the memory that is left behind."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from fnmatch import fnmatchcase
 from typing import Final, get_args

@@ -1,7 +1,5 @@
 """One change for all nodes: the response of each node, and the state of the group after each step. Pure functions."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Collection, Sequence

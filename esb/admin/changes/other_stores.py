@@ -1,7 +1,5 @@
 """Takes over records from the stores of other workers, after a change of their number."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Sequence

@@ -1,8 +1,6 @@
 """Warns of deliveries that wait with old content after a change of the configuration. A change and the end of a pause
 can both happen without a person."""
 
-from __future__ import annotations
-
 import logging
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The configuration that a plan begins with: the running one, or the last one that ran."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext, suppress

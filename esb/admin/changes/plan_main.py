@@ -1,7 +1,5 @@
 """The process that makes a plan for a running bus: a request on standard input, the response on standard output."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

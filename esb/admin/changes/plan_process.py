@@ -1,8 +1,6 @@
 """The endpoint for the plan, which a process of its own makes. The files on disk are not approved yet: their plugins
 and steps must not be able to hold up or end the running bus."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Refuses to remove a row of a lookup whose messages are still open, because the name's next owner could get them."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from collections import Counter

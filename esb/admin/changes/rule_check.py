@@ -1,7 +1,5 @@
 """Checks a change of a running bus against the rules of `esb_check`. Every way to change it comes here."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from tempfile import TemporaryDirectory

@@ -4,8 +4,6 @@ A configuration names only the place of a secret, and that file may have been ov
 change records a fingerprint of the value that it gives to each address.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import sqlite3

@@ -1,7 +1,5 @@
 """Tries to read the new and changed secrets of a configuration, and never shows their values."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Sequence

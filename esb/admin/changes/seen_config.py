@@ -1,7 +1,5 @@
 """Binds a request to the configuration that was running when its caller saw the preview."""
 
-from __future__ import annotations
-
 from esb.admin.changes.applying import PlanOutdated
 
 

@@ -1,8 +1,6 @@
 """Signs a plan while the bus is stopped. After an upgrade the last configuration may require signatures, and yet be
 unable to run, so that no running bus could take them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection
 from functools import partial

@@ -1,7 +1,5 @@
 """Finds the memory that stays behind when a change joins groups of routes that have different stores."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 

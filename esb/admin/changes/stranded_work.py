@@ -1,7 +1,5 @@
 """Counts the open work that needs a stored configuration which this release cannot run. The bus parks that work."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections import Counter
 from typing import Final, TypedDict

@@ -1,7 +1,5 @@
 """The configurations that a rollback or a promotion has ended. Both write no file, so the disk may still have them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 from itertools import takewhile

@@ -1,7 +1,5 @@
 """Checks that targets respond and accept the login, without sending a message."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Awaitable, Callable, Mapping, Sequence

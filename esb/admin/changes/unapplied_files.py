@@ -1,7 +1,5 @@
 """Files that differ from a configuration that has run: for the status, and for the log of a start."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import Counter

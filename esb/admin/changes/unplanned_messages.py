@@ -1,7 +1,5 @@
 """Finds the messages and events of an earlier configuration whose deliveries do not exist yet."""
 
-from __future__ import annotations
-
 from esb.admin.changes.approvals import ChangeState
 from esb.admin.changes.waiting_report import MAX_EXAMPLES
 from esb.admin.store.outdated_deliveries import UnplannedGroup, read_unfinished, read_unread

@@ -1,8 +1,6 @@
 """The result of comparing or updating the waiting deliveries of a target, and its sentences. Commands import this
 module, so it loads no engine."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import Final, NotRequired, TypedDict

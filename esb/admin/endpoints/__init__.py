@@ -1,8 +1,6 @@
 """Every endpoint of the admin API, by subject: its method, path, parameters and handler. The HTTP server, the OpenAPI
 document and the command line use this list."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import cache
 

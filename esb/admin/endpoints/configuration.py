@@ -1,7 +1,5 @@
 """Endpoints that show, try and change the configuration."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from esb.admin import request_types as requests

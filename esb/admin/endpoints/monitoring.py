@@ -1,7 +1,5 @@
 """Endpoints for the state and the figures of a bus, its journal and its log."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

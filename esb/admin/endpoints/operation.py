@@ -1,7 +1,5 @@
 """Endpoints that operate sources, targets and topics."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from esb.admin import request_types as requests

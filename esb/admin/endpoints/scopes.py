@@ -1,7 +1,5 @@
 """The ways in which endpoints are limited to routes. An endpoint without a scope needs its role."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from esb.admin.access import named_routes as named

@@ -1,7 +1,5 @@
 """The four actions on a held item: which of them can work for its cause, and which one is advised. Pure functions."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final, Literal
 

@@ -1,7 +1,5 @@
 """Shows where a stored or planned delivery goes: the options of its target that have values of the message."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final

@@ -4,8 +4,6 @@ A browser sends UTF-8 with CRLF, whatever the body had. So the text is not store
 body, in the encoding and with the line ends of the body.
 """
 
-from __future__ import annotations
-
 import codecs
 import hashlib
 import re

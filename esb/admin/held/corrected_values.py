@@ -4,8 +4,6 @@ The store has the body only as it is sent, and not the tree that the expressions
 reads the stored body. Where that tree reproduces a stored value, the same reading of the correction gives the new one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import sqlite3

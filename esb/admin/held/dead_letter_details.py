@@ -1,7 +1,5 @@
 """The details of one item that needs attention: its body at each stage, the attempts, and what to do next."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress

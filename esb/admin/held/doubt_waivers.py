@@ -1,7 +1,5 @@
 """Gives the lines of the `[[waive]]` that accepts the doubt of a held item. Pure functions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Finds the body of a message at the step that failed. The message is planned again, which changes nothing."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """Makes digests of the rows of stored files, and compares two files by them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress

@@ -4,8 +4,6 @@ The store groups items by a part of their reason, which may have a value of a me
 commands and the audit log, so it has only the route and a digest with a secret key.
 """
 
-from __future__ import annotations
-
 import hmac
 import re
 from typing import Final

@@ -1,7 +1,5 @@
 """The targets that accept nothing when items are released or replayed, and the pauses that this ends."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from esb.admin.access.route_scope import WITHIN

@@ -1,8 +1,6 @@
 """Plans a held message for a preview. Its release repeats each request that only reads, so an old reply that would
 keep the message held is not used."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from msgspec.structs import replace

@@ -2,8 +2,6 @@
 
 They are found when the item is shown, so that no further value of a message is stored."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from functools import partial

@@ -3,8 +3,6 @@
 Its records are those of `record_keys.py`. It cannot ask the index, for which the file that came last is the newest.
 """
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import Collection, Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Counts how many released or replayed items have arrived, wait, or are held again."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 from typing import TypedDict

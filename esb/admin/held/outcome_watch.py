@@ -1,7 +1,5 @@
 """Waits briefly for the outcomes of items that were sent again at once, and reports them."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from collections.abc import Mapping, Sequence

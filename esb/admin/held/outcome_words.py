@@ -1,7 +1,5 @@
 """Words for the outcomes of a release or replay. Commands and pages share them."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:

@@ -1,7 +1,5 @@
 """Finds the held items that would overwrite a newer value at their target, before anything is sent."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Sequence
 from typing import Final

@@ -3,8 +3,6 @@
 It works beside the deliveries, and indexes them only while a held item waits for a newer value. The status reads only
 the counts of the marks."""
 
-from __future__ import annotations
-
 import json
 import logging
 import sqlite3

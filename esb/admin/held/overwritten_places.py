@@ -6,8 +6,6 @@ The guard of a release objects to all that may be outdated. Here a doubt has the
 unknown, and the item goes on waiting for a person.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 import sys

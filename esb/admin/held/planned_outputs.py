@@ -1,7 +1,5 @@
 """Decodes and stores the new content of deliveries that are replayed or updated."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Sequence
 

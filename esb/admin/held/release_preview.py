@@ -3,8 +3,6 @@
 The requests are planned by the code of the running bus. A request that only reads gets the last answer of its target,
 and the preview ends at the first other request. The bus checks each request when it comes to it."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

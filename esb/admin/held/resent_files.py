@@ -4,8 +4,6 @@ Equal rows are no proof of a correction. So a finding only keeps a file from lea
 operator can still send it. It never changes the fate of the later file.
 """
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import Sequence

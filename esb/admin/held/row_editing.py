@@ -4,8 +4,6 @@ It has its own parser, because the module csv does not say where a cell is, and 
 most.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import zip_longest

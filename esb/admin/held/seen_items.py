@@ -1,7 +1,5 @@
 """Selects the held items of an action, without those that its caller cannot have seen."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from esb.admin.control_bus import ControlBus

@@ -1,7 +1,5 @@
 """The responses of other systems that a held message shows beside its reason."""
 
-from __future__ import annotations
-
 import sqlite3
 from typing import Final, TypedDict
 

@@ -1,7 +1,5 @@
 """Finds the responses of other systems that the failing expression of a held message has read. Pure functions."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from typing import Final

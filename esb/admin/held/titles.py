@@ -6,8 +6,6 @@ group. The reason, with its keys, expressions and advice, stays whole beside it.
 A title quotes only a text that the redacted reason has too, or a value that a redacted body shows.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final

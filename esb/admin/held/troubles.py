@@ -4,8 +4,6 @@ A trouble is made of stored facts: the cause, the error code, the field, the rul
 gives. It has no part of the text of an error, and names no case.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Warns of the targets at which a release may overwrite a newer value without being stopped by the guard."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import Collection, Sequence

@@ -1,7 +1,5 @@
 """Warns before a release that sends rows which the running configuration no longer makes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Refuses a correction that breaks a JSON or XML body, which no step would read again before it is sent."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Final

@@ -2,8 +2,6 @@
 
 The codecs do not say where a value stands, and refuse the texts that need a correction most."""
 
-from __future__ import annotations
-
 import html
 import json
 import re

@@ -1,7 +1,5 @@
 """The endpoints that send a message to a route: a real one, or that of a test of the configuration."""
 
-from __future__ import annotations
-
 import base64
 import json
 from decimal import Decimal

@@ -1,8 +1,6 @@
 """Runs one test in a live bus: its message is marked and takes the usual way, and its outcome is read from the
 store."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Mapping
 from uuid import uuid4

@@ -1,7 +1,5 @@
 """The names by which people know messages: their business keys, such as "order 4711"."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TypedDict
 

@@ -1,7 +1,5 @@
 """Words for what happened to a message, from the responses of the API. Commands and pages share them."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterable, Mapping, Sequence

@@ -3,8 +3,6 @@
 `esb.admin.held.actions` decides which actions are offered, and in which order. This module only words them.
 """
 
-from __future__ import annotations
-
 import shlex
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """The configurations that stored messages refer to, and the routing decisions that were made by them."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import sqlite3

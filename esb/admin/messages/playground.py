@@ -1,7 +1,5 @@
 """Explains how a route would treat a message that a person has pasted. Nothing is stored or sent."""
 
-from __future__ import annotations
-
 import base64
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The search for messages. It matches only texts that its response may show, never a hidden value."""
 
-from __future__ import annotations
-
 import asyncio
 import html
 import json

@@ -1,7 +1,5 @@
 """The output of each step for display: masked, with the difference to the input of the step."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 from operator import itemgetter

@@ -1,7 +1,5 @@
 """Explains why a delivery or a message waits: since when, until when, and the remedy. Pure functions."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final, TypedDict
 

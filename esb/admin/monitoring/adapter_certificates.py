@@ -1,7 +1,5 @@
 """The certificates that sources and targets name in their own options, such as those of AS2."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The endpoints that read and verify the journal's chain. Each store has its own chain, so each has its own entry."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import socket

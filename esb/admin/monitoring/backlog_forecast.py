@@ -1,7 +1,5 @@
 """Estimates when a backlog will be empty, by its measured rate, the limit and the window of its target. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import tzinfo
 from operator import itemgetter

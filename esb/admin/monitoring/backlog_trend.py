@@ -1,7 +1,5 @@
 """Remembers the backlog of each target for a day, in memory, and measures how fast it shrinks."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from itertools import takewhile

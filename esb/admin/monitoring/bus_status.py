@@ -1,7 +1,5 @@
 """The fields of the status, as the admin API returns them. `status.py` and the features fill them."""
 
-from __future__ import annotations
-
 from typing import Annotated, NotRequired, TypedDict
 
 from esb.admin.api.merge_rules import Earliest, Identity, Latest

@@ -1,7 +1,5 @@
 """Warns before a certificate expires with which esb logs in or signs. A listener reports its own certificate."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Iterator, Mapping, Sequence

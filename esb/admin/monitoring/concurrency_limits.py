@@ -1,7 +1,5 @@
 """Finds the targets whose `concurrency` or `connections` lets their backlog grow, for the information of the status."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter, deque
 from collections.abc import Collection, Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The `[connection.*]` sections and the pools in the status."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import NotRequired, TypedDict
 

@@ -1,7 +1,5 @@
 """The crashes of the process, and the messages that were refused for them, as problems of the status."""
 
-from __future__ import annotations
-
 import sqlite3
 
 from esb.admin.control_bus import ControlBus

@@ -1,7 +1,5 @@
 """The endpoints for health checks, and the problems of a bus."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from typing import Final, Literal, TypedDict

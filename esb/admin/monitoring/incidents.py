@@ -1,8 +1,6 @@
 """Finds the incidents in a status, and so decides whether a person is needed. `esb status`, its exit code, the metrics,
 the page and the alerts all read `find_incidents`. Pure functions."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Sequence
 from typing import TYPE_CHECKING, Final, Literal, cast

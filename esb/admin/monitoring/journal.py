@@ -1,7 +1,5 @@
 """The endpoint for the journal of actions."""
 
-from __future__ import annotations
-
 from typing import Literal, TypedDict
 
 import msgspec

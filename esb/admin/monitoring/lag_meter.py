@@ -1,7 +1,5 @@
 """Asks the brokers of sources how many messages wait, and measures how fast that number shrinks."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Sequence

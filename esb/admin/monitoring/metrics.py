@@ -1,7 +1,5 @@
 """Prometheus metrics. Counters are updated as the bus works; gauges are read from the status on each scrape."""
 
-from __future__ import annotations
-
 import collections
 from collections.abc import Iterable, Iterator, Sequence
 from copy import copy

@@ -1,7 +1,5 @@
 """The endpoint for the recent activity of one route or target. Its numbers add up over workers and nodes."""
 
-from __future__ import annotations
-
 from typing import Final, TypedDict
 
 from esb.admin.access.redactor import masking_redactor

@@ -2,8 +2,6 @@
 
 Nodes do not count for each other, because each has its own way to a target."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Reports the files and folders of a configuration that only the bus can see, for the status and for plans."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from pathlib import Path

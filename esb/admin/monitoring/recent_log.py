@@ -1,7 +1,5 @@
 """Keeps the newest lines of the log in memory, and serves them masked."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import defaultdict, deque

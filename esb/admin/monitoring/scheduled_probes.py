@@ -1,8 +1,6 @@
 """Runs the `[[probe]]` entries: messages that a running bus sends through its own routes on a schedule, from one node
 at a time."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 

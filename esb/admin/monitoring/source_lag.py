@@ -1,7 +1,5 @@
 """The lag of sources behind their brokers."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import chain
 from math import ceil

@@ -1,7 +1,5 @@
 """The problems of sources for the status: polls that hang, refused partners, and stored ones such as rejected files."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 from typing import Final, cast

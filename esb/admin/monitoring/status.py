@@ -1,7 +1,5 @@
 """The endpoints for the status of a bus, for its far cheaper summary, and for its accounting."""
 
-from __future__ import annotations
-
 import logging
 import shutil
 from collections.abc import Iterable

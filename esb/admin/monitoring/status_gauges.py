@@ -1,7 +1,5 @@
 """The gauges that repeat the figures of `esb status`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from math import inf

@@ -1,7 +1,5 @@
 """The share of a feature in the status of a bus."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING
 

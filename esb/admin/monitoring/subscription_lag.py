@@ -1,7 +1,5 @@
 """The lag of subscriptions behind the published events."""
 
-from __future__ import annotations
-
 from typing import TypedDict
 
 from esb.admin.api.merge_rules import Earliest, Identity

@@ -1,7 +1,5 @@
 """The endpoint for the processes of a bus: their stores, plugins and disks, with the samples for the forecast."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from importlib.metadata import version

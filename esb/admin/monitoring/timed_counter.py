@@ -1,8 +1,6 @@
 """Counters and histograms for the events of every message. The classes of prometheus_client take two locks and search
 their buckets one by one for each value, which costs a tenth of the time of a small message."""
 
-from __future__ import annotations
-
 import time
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,8 +1,6 @@
 """The traffic of routes and targets, and their connections. All figures are counts, so that the figures of several
 workers and nodes can be added."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import defaultdict

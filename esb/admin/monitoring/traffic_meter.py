@@ -1,7 +1,5 @@
 """Counts the messages and attempts of the last half hour, in memory."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, Literal

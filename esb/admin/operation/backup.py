@@ -1,7 +1,5 @@
 """Backups on request of an operator: checks the folder, copies, and describes the result."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Awaitable, Callable, Mapping

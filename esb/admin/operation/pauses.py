@@ -1,7 +1,5 @@
 """Endpoints that pause, resume and drain."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Endpoints that set the position of a source at its broker, and delete the positions that the stores have."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress

@@ -1,7 +1,5 @@
 """Endpoints that list and reset the positions of sources, and that let a source run now."""
 
-from __future__ import annotations
-
 from typing import Annotated, TypedDict
 from uuid import uuid4
 

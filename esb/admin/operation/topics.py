@@ -1,7 +1,5 @@
 """Endpoints for topics: the stored events, the subscriptions, and the replay for one of them."""
 
-from __future__ import annotations
-
 from typing import TypedDict
 
 from esb.admin.api.merge_rules import Earliest, Identity

@@ -5,8 +5,6 @@ Beside its row, a command has only a selection and its wording.
 This module loads no engine.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Set
 from typing import Any, Final, Literal
 

@@ -3,8 +3,6 @@
 Each part of a split is the head of a family of its own, so that a large file is never in memory.
 """
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Finds a later message with the same business key or order key at a target, in one store."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 import time

@@ -1,7 +1,5 @@
 """The names of the results of a comparison, and their sentences. This module loads no engine."""
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import Final, Literal
 

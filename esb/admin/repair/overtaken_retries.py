@@ -4,8 +4,6 @@ In one store that value would wait in line behind the repair. The first attempt 
 that the target had before the repair are no reason: the guard or an operator has decided on them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from collections.abc import Sequence

@@ -5,8 +5,6 @@ It also decides whether a wrong match could do harm. Among rows with the same de
 fate) it does none: the target gets each corrected row once in any case.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence, Set
 from functools import cached_property
 

@@ -2,8 +2,6 @@
 message with all that it has caused.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

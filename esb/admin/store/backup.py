@@ -1,7 +1,5 @@
 """Backup of a running store, and restore."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

@@ -3,8 +3,6 @@
 A file in the data folder exists from the start of a backup until one succeeds. It is no row, because the store may be
 the cause of the failure, may belong to an earlier release, or may be one of several."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Keeps backups on the disk of the store from taking the room that the bus needs. All functions block."""
 
-from __future__ import annotations
-
 import logging
 import shutil
 import sqlite3

@@ -4,8 +4,6 @@ A change is recorded as a *plan*, which has the hashes of the configurations bef
 the journal of actions.
 """
 
-from __future__ import annotations
-
 import os
 import sqlite3
 from collections.abc import Mapping, Sequence

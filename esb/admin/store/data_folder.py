@@ -1,7 +1,5 @@
 """The data folder of a bus: its socket, the stores of its workers, and the keys that they need."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,8 +1,6 @@
 """Dead letters: deliveries and messages that need attention (dead, parked, quarantined), in groups and one by one.
 Never writes."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Mapping, Sequence
 from typing import Any, Literal

@@ -1,7 +1,5 @@
 """The size of a store and the free space of its disk over the last days, and the forecast from them."""
 
-from __future__ import annotations
-
 import shutil
 import sqlite3
 from collections.abc import Sequence

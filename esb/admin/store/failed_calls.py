@@ -1,7 +1,5 @@
 """The requests for whose failure a message is held. Never writes."""
 
-from __future__ import annotations
-
 import sqlite3
 from typing import TypedDict
 

@@ -1,7 +1,5 @@
 """Names the cause of a group of held items without its payload, for alerts and digests."""
 
-from __future__ import annotations
-
 import sqlite3
 from typing import Final, TypedDict
 

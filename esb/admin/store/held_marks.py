@@ -5,8 +5,6 @@ gets it back leaves alone the items with a higher mark. A digest of the selectio
 outage goes on holding items.
 """
 
-from __future__ import annotations
-
 import re
 import sqlite3
 from collections.abc import Sequence

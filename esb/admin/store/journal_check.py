@@ -1,7 +1,5 @@
 """Verifies the journal's chain, in steps that each read one moment of the store. Never writes."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Mapping, Sequence
 from typing import Final, Literal

@@ -1,8 +1,6 @@
 """Writes to the journal of a store that no bus has open. Opening the store would also start it: a restored copy would
 get its generation, and a jump of the clock would be forgotten."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager

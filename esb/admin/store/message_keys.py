@@ -1,7 +1,5 @@
 """Reads the business keys and the ids of messages. Never writes."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 import unicodedata

@@ -1,7 +1,5 @@
 """Admin queries: lists of messages, figures, and the log of actions. Never writes."""
 
-from __future__ import annotations
-
 import json
 import re
 import sqlite3

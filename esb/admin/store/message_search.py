@@ -3,8 +3,6 @@
 The newest messages are tested first. If they do not fill the page, a criterion that few messages meet is turned into a
 list of rows, by one pass over a narrow index. One that many messages meet is tested row by row."""
 
-from __future__ import annotations
-
 import json
 import re
 import sqlite3

@@ -3,8 +3,6 @@
 It uses the ledger, because an index of its own would cost time whenever a message is accepted. So a key is known for
 the `once_for` of its route."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterable
 from itertools import product

@@ -1,7 +1,5 @@
 """Waiting deliveries that another configuration may have planned, and the conflicts of their new outputs."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The recent activity of routes and targets. Never writes."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Collection
 from contextlib import closing

@@ -4,8 +4,6 @@ SQLite leaves them in free pages, in the unused space of pages that it has rearr
 whole file anew reaches all of these.
 """
 
-from __future__ import annotations
-
 import os
 import sqlite3
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Follows released or replayed items, and the messages that were made of them since, to their outcomes."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import Iterable, Iterator, Mapping, Sequence

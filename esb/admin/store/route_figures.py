@@ -1,7 +1,5 @@
 """The counts of each route from the accounting, and its oldest open message. No cost grows with the backlog."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import Collection, Iterator

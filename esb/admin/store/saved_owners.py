@@ -1,7 +1,5 @@
 """Reads the record of which worker's store owns each route, and derives it for data folders that have none."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

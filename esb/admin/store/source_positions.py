@@ -1,7 +1,5 @@
 """The positions of a source in all stores of a data folder, and its reset."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterable
 from pathlib import Path

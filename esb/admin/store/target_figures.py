@@ -1,7 +1,5 @@
 """The recent deliveries of each target, from the accounting."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import Collection

@@ -1,8 +1,6 @@
 """Admin queries on waiting work: deliveries that are due or in the broker, messages whose planning is not finished, and
 the last responses of targets. Never writes."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Sequence
 

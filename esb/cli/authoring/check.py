@@ -1,7 +1,5 @@
 """`esb check`: validates the configuration and explains error codes."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from datetime import datetime

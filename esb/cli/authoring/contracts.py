@@ -1,7 +1,5 @@
 """`esb contracts`: lists versions of contracts and compares two of them."""
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`esb eval` and `esb convert`: evaluate expressions and convert files, without a bus."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """`esb explain`: explains the routing of a stored message, or of a file."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncIterator, Collection, Coroutine
 from contextlib import ExitStack, asynccontextmanager, suppress

@@ -1,7 +1,5 @@
 """`esb fmt`: formats the configuration files."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`esb init`: writes a new project."""
 
-from __future__ import annotations
-
 import os
 import socket
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """`esb library`: lists, compares and copies shared files."""
 
-from __future__ import annotations
-
 import difflib
 import os
 from collections.abc import Sequence

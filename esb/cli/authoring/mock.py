@@ -1,7 +1,5 @@
 """`esb mock`: stands in for a target, or plays recorded traffic."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Awaitable, Callable

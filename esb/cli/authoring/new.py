@@ -1,7 +1,5 @@
 """`esb new`: appends a route that is made from a template or from an OpenAPI operation."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator, Mapping, Sequence
 from importlib.resources import files

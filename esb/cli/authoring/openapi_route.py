@@ -1,7 +1,5 @@
 """Creates a route from an operation of an OpenAPI document: `esb new route --openapi FILE --operation ID`."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Mapping

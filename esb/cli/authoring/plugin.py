@@ -1,7 +1,5 @@
 """`esb plugin`: lists plugins, writes a new one, and checks one."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """`esb record`: writes the traffic of a route or target to a folder, without its personal data."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import time

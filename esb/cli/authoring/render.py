@@ -1,7 +1,5 @@
 """`esb render` and `esb graph`: print the effective configuration, or its systems and routes as a graph."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

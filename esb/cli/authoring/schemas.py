@@ -1,7 +1,5 @@
 """`esb schemas`: downloads the schemas of a schema registry, and registers one."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import TypedDict, cast

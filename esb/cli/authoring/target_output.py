@@ -1,7 +1,5 @@
 """`esb explain --output`: shows only the bodies that one target would get."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """`esb test`: runs the tests of the configuration, in memory or in the running bus."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import logging

@@ -1,7 +1,5 @@
 """`--watch`: repeats a command after each save of the configuration or of a sample."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable

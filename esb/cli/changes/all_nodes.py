@@ -1,7 +1,5 @@
 """`--all-nodes`: plans a change on every node, tries it on every node, and only then makes it."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 from collections.abc import Mapping, Sequence

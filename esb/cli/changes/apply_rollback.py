@@ -1,7 +1,5 @@
 """Commands that change the running configuration: `apply approve history rollback`."""
 
-from __future__ import annotations
-
 import os
 import sys
 from contextlib import redirect_stdout

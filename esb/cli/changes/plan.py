@@ -1,7 +1,5 @@
 """`esb plan`: shows what the configuration on disk would change."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Iterator

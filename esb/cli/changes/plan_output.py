@@ -1,7 +1,5 @@
 """Prints the plan of one node."""
 
-from __future__ import annotations
-
 from esb.admin.changes.config_plan import EFFECT_WORDS, PlanJson, describe_warnings
 from esb.cli.message_names import print_impact
 from esb.cli.output import print_outdated, print_table

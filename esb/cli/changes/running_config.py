@@ -1,7 +1,5 @@
 """Finds the running configuration, or the last one that ran, to compare the one on disk with it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext

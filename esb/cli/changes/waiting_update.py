@@ -1,7 +1,5 @@
 """Offers to update waiting deliveries: after a change of the configuration, and before a target is resumed."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable
 from pathlib import Path

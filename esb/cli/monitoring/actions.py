@@ -1,7 +1,5 @@
 """`esb actions`: lists the journal of actions."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """`esb audit`: lists, verifies and exports the journal's chain."""
 
-from __future__ import annotations
-
 import hmac
 import json
 import re

@@ -1,7 +1,5 @@
 """`esb messages`, `esb tail` and `esb trace`: show messages, and the path of one message over all workers and nodes."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """`esb sources`: shows the positions and the lag of sources, and resets a position."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from uuid import uuid4

@@ -1,7 +1,5 @@
 """`esb status` and `esb account`: show the state of the bus, and check the accounting."""
 
-from __future__ import annotations
-
 import io
 import os
 import shutil

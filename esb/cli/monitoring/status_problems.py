@@ -1,7 +1,5 @@
 """Lists the problems in a status, their contacts, and the first command to run. Pure functions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING
 

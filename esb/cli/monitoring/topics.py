@@ -1,7 +1,5 @@
 """`esb topics`: lists topics and subscriptions, and replays events."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """`esb waiting`: lists the backlog, makes it due now, or plans it again."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import TYPE_CHECKING
 

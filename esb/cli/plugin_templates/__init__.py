@@ -1,8 +1,6 @@
 """The files that `esb plugin new` writes: a working plugin of each kind, and its test. In the texts beside this file,
 NAME and CLASS are placeholders."""
 
-from __future__ import annotations
-
 from importlib.resources import files
 from typing import Final
 

@@ -1,7 +1,5 @@
 """`export` and `edit`: writes the bodies of dead letters to files, and replaces them."""
 
-from __future__ import annotations
-
 import base64
 import os
 from collections.abc import Iterator, Mapping

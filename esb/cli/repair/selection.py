@@ -1,7 +1,5 @@
 """Options that select dead letters: by id, group, time or target, or all of them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import batched

@@ -1,7 +1,5 @@
 """Follows the rows of files and tables through expressions, and collects the columns that these name."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Follows the rows of files and tables through each route, to find the columns that the configuration names."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Avro schemas: parsing, conversion to JSON Schema, and comparison by Avro's rules of schema resolution."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final

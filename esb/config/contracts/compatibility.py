@@ -1,8 +1,6 @@
 """Compares one type in two versions of a contract: finds the rules by which the new one refuses values that the old one
 accepted."""
 
-from __future__ import annotations
-
 import operator
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence

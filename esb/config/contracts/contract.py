@@ -1,7 +1,5 @@
 """The common interface of all contracts: `Contract.check` returns every problem of a message with its field path."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Exports a contract for senders: its schemas, for the OpenAPI 3.1 document of an http source."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from contextlib import suppress

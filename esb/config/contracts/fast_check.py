@@ -1,8 +1,6 @@
 """A fast check whether a tree is valid by a field list. Only invalid messages, the minority, need the slower check
 that explains what is wrong."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """A field list (`contracts/NAME@VERSION.toml`): its lines, its rules, and their form as JSON Schema."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Final, Literal, NamedTuple
 

@@ -1,7 +1,5 @@
 """The folder `contracts/`: loads contracts by the names of their files."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Finds the files that a schema or a WSDL includes, by asking the reader of its kind."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

@@ -1,8 +1,6 @@
 """Checks messages by JSON Schema: on the tree, so that any format can be checked. Avro, Protobuf and OpenAPI schemas
 are converted to JSON Schema first."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from functools import cache
 from pathlib import Path

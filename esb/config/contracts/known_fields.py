@@ -1,7 +1,5 @@
 """The fields that a body has at a step: by a contract, by the shape of a read, or by the map that has built it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, Literal
 

@@ -1,7 +1,5 @@
 """Loads one schema of an OpenAPI document, `contracts/shop.openapi.yaml#/components/schemas/Order`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from difflib import get_close_matches

@@ -1,7 +1,5 @@
 """Finds the parts of a schema that belong to another version of its language than the one that is checked."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Any, Final

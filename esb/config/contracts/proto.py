@@ -1,8 +1,6 @@
 """Protobuf schemas as contracts: conversion to JSON Schema, and comparison by the numbers of the fields. The contract
 is the first message of its file."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final

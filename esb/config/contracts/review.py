@@ -1,7 +1,5 @@
 """Checks the contracts themselves: their samples, the compatibility of their versions, and versions that end soon."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from datetime import date
 from itertools import pairwise

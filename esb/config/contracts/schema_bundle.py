@@ -1,7 +1,5 @@
 """Bundles a schema with all schemas that it refers to, converted to JSON Schema 2020-12."""
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import Callable, Mapping

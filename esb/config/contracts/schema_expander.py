@@ -1,7 +1,5 @@
 """Reads contracts for trees as JSON Schema and expands their references, so that they can be compared."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Finds the files that a schema refers to. They must be in or below the folder of the contracts."""
 
-from __future__ import annotations
-
 import posixpath
 from contextlib import suppress
 from decimal import Decimal

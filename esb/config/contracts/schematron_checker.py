@@ -1,7 +1,5 @@
 """Checks messages by Schematron: by its source, or by the stylesheet that a standard has compiled from it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor

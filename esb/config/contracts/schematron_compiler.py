@@ -1,7 +1,5 @@
 """Compiles ISO Schematron to a stylesheet that writes a report in SVRL, as the published compiled forms do."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from copy import deepcopy

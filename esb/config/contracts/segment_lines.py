@@ -1,7 +1,5 @@
 """Checks the lines of a field list in a format with paths of its own, such as `"NAD[BY].2.1"` in EDI."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 

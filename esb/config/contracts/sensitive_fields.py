@@ -1,7 +1,5 @@
 """Finds the fields that contracts mark as sensitive, so that their values are hidden."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Compares two schemas by pairs of their types, each pair once. A real schema has circles and millions of paths."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from functools import cached_property

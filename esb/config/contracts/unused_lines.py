@@ -1,7 +1,5 @@
 """Reports the lines and rules of a field list that do not apply, because messages spell a name otherwise."""
 
-from __future__ import annotations
-
 import logging
 import re
 from collections import Counter

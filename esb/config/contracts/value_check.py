@@ -1,7 +1,5 @@
 """Checks a single value against its line in a field list."""
 
-from __future__ import annotations
-
 import re
 from decimal import Decimal
 from typing import Any, Final, NamedTuple

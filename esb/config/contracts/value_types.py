@@ -1,7 +1,5 @@
 """The value types of a field list: how a value is read, and the range in which it must be."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from datetime import date, datetime

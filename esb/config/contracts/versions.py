@@ -1,8 +1,6 @@
 """The versions of a contract (`contracts/NAME.toml`): which older ones are accepted, until when, and which maps convert
 them to the next version."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Waived contract rules: an operator can waive rules for one message, which then passes the check in spite of them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Checks messages by XML Schema: on the XML itself, not on the tree."""
 
-from __future__ import annotations
-
 import re
 from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Reads an XML Schema, or the schemas of a WSDL, with all files that they include and import."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping
 from pathlib import Path

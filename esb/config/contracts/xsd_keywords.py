@@ -1,7 +1,5 @@
 """Gives one type of an XML Schema in the keywords of JSON Schema, by which versions are compared."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator, Mapping
 from contextlib import suppress
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Lets sources and targets read the files that describe their peer, such as a WSDL, to find the problems in them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, Protocol, runtime_checkable

@@ -1,7 +1,5 @@
 """Reports cases that no message reaches, and messages that no case covers."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec import Struct

@@ -1,8 +1,6 @@
 """Reports resources that several places use: the same path of a listener, the same files of a folder, the same
 port."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Finds an address that an environment replaces in one place and leaves in another, and a forgotten connection."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from functools import reduce

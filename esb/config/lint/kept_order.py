@@ -1,7 +1,5 @@
 """Lets a route keep the order of a key by itself, where it would otherwise end the order of its source or target."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from itertools import takewhile

@@ -1,7 +1,5 @@
 """Follows an order key backwards through the steps that copy its fields, to the message that has entered them."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Finds the settings of routes and targets that cannot be combined with a target that takes whole lists."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from esb.config.model import Config

@@ -1,7 +1,5 @@
 """Checks the database of each SQL lookup by the rules of the adapter that reads it."""
 
-from __future__ import annotations
-
 from importlib.util import find_spec
 from typing import Final
 

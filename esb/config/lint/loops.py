@@ -1,8 +1,6 @@
 """Reports routes that pass the same messages to each other in a circle, by handover or by a topic, until the hop
 limit ends them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Checks the expressions of every map, with the variables that each of its uses gives it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final

@@ -1,7 +1,5 @@
 """Refuses settings that would have no effect, because this installation lacks their feature."""
 
-from __future__ import annotations
-
 import os
 
 from esb.config.model import Config

@@ -1,8 +1,6 @@
 """Warns of files that the configuration names, and that are first opened at a connection. They are no errors, because
 the check may run on another machine than the bus."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from pathlib import Path

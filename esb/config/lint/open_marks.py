@@ -1,7 +1,5 @@
 """Reports the comments `# GUESS` and `# GAP` of a map that is not finished."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from esb.config.marks import OPEN_MARK, read_marks

@@ -1,7 +1,5 @@
 """Finds the expressions and templates among the options of a component, and their places."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from esb.config.sections.option_values import leaves

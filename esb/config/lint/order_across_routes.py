@@ -2,8 +2,6 @@
 order of its own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator, Sequence
 from itertools import takewhile
 

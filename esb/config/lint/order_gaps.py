@@ -1,7 +1,5 @@
 """Follows the messages of each route to their targets, and finds where an order ends that is asked for."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import dropwhile

@@ -1,7 +1,5 @@
 """Checks the outcomes in the options of steps, and the values of `miss` that look like an outcome."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from functools import partial

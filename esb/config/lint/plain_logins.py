@@ -1,7 +1,5 @@
 """The one rule for connections to another machine without TLS. Components declare their `Remote`s, and this decides."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Final, get_args

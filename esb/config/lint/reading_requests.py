@@ -1,7 +1,5 @@
 """Warns of routes that take a GET, and whose callers may get something else than the result that they ask for."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from esb.config.lint.order_gaps import written_keys

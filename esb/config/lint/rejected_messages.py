@@ -1,7 +1,5 @@
 """Finds messages that an acknowledgement rejects by a contract, and that still reach a target."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple
 

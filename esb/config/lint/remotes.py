@@ -1,7 +1,5 @@
 """Lists the systems that a configuration calls, and compares them with `[bus] egress`."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Callable, Iterator

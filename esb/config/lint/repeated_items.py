@@ -1,7 +1,5 @@
 """Asks for `once` where a source brings the same items again, and a target would add them again."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 

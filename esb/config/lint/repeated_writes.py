@@ -1,7 +1,5 @@
 """Finds the targets that may get a write twice after a lost response, and offers the lines that decide."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

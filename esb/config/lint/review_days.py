@@ -1,7 +1,5 @@
 """Warns of routes whose `review_by` has passed, and of sources that end."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import date, datetime
 

@@ -1,7 +1,5 @@
 """Checks how sources recognise their senders, and finds those that accept messages from anybody."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Gives the targets and topics behind a step such as `resequence` the key by which that step has sorted."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

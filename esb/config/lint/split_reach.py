@@ -1,7 +1,5 @@
 """Finds an `if` or a `carry` of a split that applies to more of the message than it seems to."""
 
-from __future__ import annotations
-
 import re
 
 from esb.config.model import Config

@@ -1,7 +1,5 @@
 """Finds the keys that have no effect at a step that runs from the store."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from esb.config.sections.part_keys import find_split, is_streamed, keeps_all_parts, steps_before_split

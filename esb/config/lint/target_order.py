@@ -1,7 +1,5 @@
 """Extends the order of a target to the routes before it, so that it covers a message that is held or being split."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator, Mapping, Sequence
 from itertools import dropwhile, takewhile
 

@@ -1,7 +1,5 @@
 """Asks which time zone holds, where a source or a target has another one than the bus."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Final

@@ -1,7 +1,5 @@
 """Finds the sources and targets on whose way a message can vanish unnoticed, because nobody confirms it."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from esb.config.model import Config

@@ -1,8 +1,6 @@
 """Finds the secrets that exist on this machine, but cannot be read or used. A missing secret is no finding, because the
 check may run on another machine than the bus."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """Warns of targets, maps, lookups, decision tables, topics, retry policies and contracts that nothing uses."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

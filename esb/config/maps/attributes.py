@@ -1,7 +1,5 @@
 """The default of the option `attributes` of the step `map`: XML attributes are kept unless nothing can use them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final

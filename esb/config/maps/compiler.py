@@ -1,7 +1,5 @@
 """Compiles the maps of a configuration. A map is compiled once for each set of named values that it can see."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import cache, partial
 from typing import Any

@@ -1,7 +1,5 @@
 """Marks the texts that a map or a `set` composes. A writer respells a copied 2.0 as a number, but not a constant."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 

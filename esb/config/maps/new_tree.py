@@ -1,7 +1,5 @@
 """Sets the fields of the tree that a map makes: by functions, or by generated lines with the same effect."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Templates of whole texts: `{CEL}` placeholders as in any template, and the blocks `{each LIST}` and `{if CEL}`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cached_property

@@ -3,8 +3,6 @@
 Options, places, raw values, users, tests and hashes stay as they are written.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import TypeVar
 

@@ -1,7 +1,5 @@
 """Checks `was` of routes and targets."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from esb.config.model import Config

@@ -1,7 +1,5 @@
 """Finds the routes and targets whose expressions see another value after a rename. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Iterator
 

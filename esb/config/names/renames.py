@@ -1,7 +1,5 @@
 """The renames between two bound configurations. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """`[alert.NAME]` and `[notify.NAME]` as typed values: the watched conditions and the notified channels."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from email.utils import getaddresses
 from typing import Annotated, Final, Literal

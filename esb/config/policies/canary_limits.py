@@ -1,7 +1,5 @@
 """Decides when a canary trial is undone and when it has enough evidence to be promoted. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from typing import Final, Literal

@@ -1,7 +1,5 @@
 """The circuit breaker of a target: counts failures and decides when to pause the target."""
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from typing import Final

@@ -1,7 +1,5 @@
 """The requests with which a login of `[auth.NAME]` gets its token or session. Secrets stay references."""
 
-from __future__ import annotations
-
 from typing import Any, Final, Literal
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """The opening hours of a target or a source: days and times in the time zone of the bus, without the closed days."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from datetime import UTC, date, datetime, time, timedelta, tzinfo

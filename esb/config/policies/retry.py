@@ -1,7 +1,5 @@
 """Decides what happens after a failed attempt, from the policy, the failure and the delivery's history. Pure."""
 
-from __future__ import annotations
-
 import hashlib
 from typing import Literal
 

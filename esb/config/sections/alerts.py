@@ -1,7 +1,5 @@
 """Reads and checks `[alert.NAME]` and `[notify.NAME]`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any, Final

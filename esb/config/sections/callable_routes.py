@@ -1,7 +1,5 @@
 """Routes that other routes send requests to: whether they reply, and do not call each other in a circle."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any

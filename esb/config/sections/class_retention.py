@@ -1,7 +1,5 @@
 """`[defaults] retain_by_class`: the longest times for routes and topics that have data of a class."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """`dead_letters` of a target: the route, or the other target, that gets a copy of each dead letter."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Lets a message without a body begin with an empty tree, and finds the routes that get only such messages."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """`[policy.NAME]`: error settings that routes and targets share by name."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

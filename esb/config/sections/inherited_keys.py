@@ -1,7 +1,5 @@
 """`like` of a target: it takes the keys of another target."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from contextlib import suppress

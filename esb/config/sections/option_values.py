@@ -1,7 +1,5 @@
 """The single values in a component's options or in a map, each with its path."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from functools import cache
 from typing import Any, Final, get_args

@@ -1,7 +1,5 @@
 """Gives a target that overwrites by a key the order of that key, so that the newest value wins."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Hashable, Iterator, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """The state that the readers of routes, targets and steps share while they build the specs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path

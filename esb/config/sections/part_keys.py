@@ -1,8 +1,6 @@
 """`once`, `keys` and `order_by` for each part of a split. They stand beside the split; the keys of the route move there
 when only a part can have their fields."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from itertools import takewhile

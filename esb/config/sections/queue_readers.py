@@ -1,7 +1,5 @@
 """Gives a queue one reader when its messages lead to an order. Each of several readers would keep only its own."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from esb.config.model import Config

@@ -1,7 +1,5 @@
 """Reads single values of a section by key, and checks their type."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Everything beside routes and targets: `[bus]` with its canary, listeners, retry policies, `[namespaces]`, `[var]`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from datetime import date, datetime, time

@@ -1,8 +1,6 @@
 """Parsers for values with a short text form and a long form in braces: outcomes, replies, rate limits. Errors carry the
 position inside the text."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from typing import Any, Final, TypeVar, cast

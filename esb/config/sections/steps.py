@@ -1,7 +1,5 @@
 """`do`: the steps with their conditions. `use` is replaced by the steps that it names."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """Checks the folder of a target, and decides whether it is a template."""
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

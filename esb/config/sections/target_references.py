@@ -1,8 +1,6 @@
 """Checks targets that are named outside of a `to`: members of a group target, recipients of a step's copies, stops
 of a routing slip."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from esb.config.model import Config

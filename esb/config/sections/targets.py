@@ -1,7 +1,5 @@
 """`[target.NAME]`, and the recipients in a `to`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

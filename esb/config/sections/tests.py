@@ -1,7 +1,5 @@
 """`[[test]]` and `[[probe]]`. Scenarios that cannot run, or cannot fail, are reported before they run."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, TypeVar

@@ -1,8 +1,6 @@
 """Finds the routes and targets of a valid configuration that this machine cannot run: they need a plugin that was left
 out, or a package that is not installed. Pure functions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 
 from esb.config.map_fields import Computed, Each, MapSpec

@@ -1,7 +1,5 @@
 """`window` and `except`: the hours in which a target or a source may work."""
 
-from __future__ import annotations
-
 from datetime import date
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Users and groups with their rights, and the logins of `[auth.NAME]`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Literal, get_args
 

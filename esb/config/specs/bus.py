@@ -1,7 +1,5 @@
 """The settings of the whole bus: `[bus]` and the listeners."""
 
-from __future__ import annotations
-
 import re
 from typing import Literal
 

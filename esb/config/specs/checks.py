@@ -1,7 +1,5 @@
 """The sections about the checks of a configuration: `[[test]]`, `[[probe]]` and `[[waive]]`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import date
 from typing import Any, Literal

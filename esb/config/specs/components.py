@@ -1,7 +1,5 @@
 """Components with their options and places in the configuration: the common part, sources, steps and connections."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping
 from datetime import date

@@ -1,7 +1,5 @@
 """The fingerprints of a source, which are the same in each process and release. Pure."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping
 from functools import lru_cache

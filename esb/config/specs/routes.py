@@ -1,7 +1,5 @@
 """Routes with their cases and recipients, and the sections that serve them: defaults, policies, topics, templates."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, Literal
 

@@ -1,7 +1,5 @@
 """The sections `[target.NAME]`, with their batches, backlogs and questions."""
 
-from __future__ import annotations
-
 import re
 from typing import Annotated, Final, Literal
 

@@ -1,8 +1,6 @@
 """The small working project that `esb init` writes: a configuration with a test, a routing table, a sample message,
 a folder for adapters, and a `.gitignore`. `write_project` creates it from the files in this package."""
 
-from __future__ import annotations
-
 from importlib.resources import files
 from pathlib import Path
 from stat import S_IWGRP, S_IWOTH

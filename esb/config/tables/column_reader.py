@@ -2,8 +2,6 @@
 
 `500g` is a text among sizes, and a misread number beside `> 1000`."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Reads the cells of a decision table as conditions, also in the forms in which users and spreadsheets write them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from decimal import Decimal

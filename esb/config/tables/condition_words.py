@@ -1,7 +1,5 @@
 """Says in words what a parsed condition matches, such as "50000 to 53999" or "DE or AT". Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from decimal import Decimal

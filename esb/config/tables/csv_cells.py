@@ -1,7 +1,5 @@
 """Converts the cells of a CSV file to the types that the configuration declares."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, Literal
 

@@ -3,8 +3,6 @@
 The rows are data: they are replaced while the configuration stays the same.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Decision tables: each rule has conditions and the outputs that apply when all of them hold. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Mapping, Sequence
 from datetime import date

@@ -2,8 +2,6 @@
 
 The results only serve warnings. No message is routed by them. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Finds the cells of a table whose values a spreadsheet, a missing quote or a missing offset has destroyed. Pure."""
 
-from __future__ import annotations
-
 import re
 from itertools import pairwise
 from typing import Final

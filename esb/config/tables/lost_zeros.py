@@ -4,8 +4,6 @@ A spreadsheet turns the postcode 01067 into the number 1067 when it is typed. No
 was meant, so a message with "01067" must neither take that row nor count as a miss.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Sequence
 from itertools import islice, product

@@ -1,7 +1,5 @@
 """Gives the meaning of a cell in words, and finds cells that look like a condition but are used as text. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from decimal import Decimal

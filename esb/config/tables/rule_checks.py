@@ -1,7 +1,5 @@
 """Finds the rules of a table that never match, and the values that no rule covers. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from decimal import Decimal
 from typing import Any

@@ -4,8 +4,6 @@ Each column gives the rows that a value may meet. Only the rows that all columns
 rules cost about as much as ten. A column may give too many rows, but never too few.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Formats the answers to a blocking finding as lines to paste."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Collects the problems of a configuration, each with its file, line and column and a hint."""
 
-from __future__ import annotations
-
 import difflib
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager

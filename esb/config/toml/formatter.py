@@ -1,7 +1,5 @@
 """Formats a TOML file: spaces, indentation and blank lines. Words, comments and their order stay the same."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Final, NamedTuple

@@ -1,8 +1,6 @@
 """The keys of each section of `routes.toml`, and hints for a key that is in the wrong section, or that other
 products use and that has another name here."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Final, NamedTuple
 

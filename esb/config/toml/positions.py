@@ -1,8 +1,6 @@
 """Finds the line and column of each key and value of a TOML text. The text must be valid: tomli has parsed it
 before."""
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_right
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Converts TOML values to typed Structs and reports every error at its place."""
 
-from __future__ import annotations
-
 import re
 import types
 import typing

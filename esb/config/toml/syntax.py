@@ -1,7 +1,5 @@
 """Parses TOML, and adds a hint to syntax errors for common mistakes."""
 
-from __future__ import annotations
-
 import codecs
 import re
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Decides whether two configurations send to the same places. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from esb.config.file_paths import describe_environment

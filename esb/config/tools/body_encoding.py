@@ -1,7 +1,5 @@
 """The encoding that the steps of a route name for a body. A body with only ASCII does not show it. Pure functions."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from esb.config.model import Config

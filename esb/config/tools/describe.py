@@ -1,7 +1,5 @@
 """Describes the parts of a configuration (routes, targets, steps, ...) as named, readable texts. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from functools import cache
 from typing import Any, Final

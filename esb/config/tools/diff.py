@@ -1,7 +1,5 @@
 """Compares two configurations: each change in words, and its effect on a running bus. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import product
 from typing import Any, Final, Literal, get_args

@@ -1,7 +1,5 @@
 """Writes the effective configuration as TOML, with the origin of each value. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The pages that explain error codes: docs/reference/errors, shipped with the package."""
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from pathlib import Path

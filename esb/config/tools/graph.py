@@ -1,7 +1,5 @@
 """The graph of a configuration: its sources, routes and targets, with contracts and owners."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Writes the graph of a configuration in the DOT language of Graphviz."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 

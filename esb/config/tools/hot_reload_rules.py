@@ -1,7 +1,5 @@
 """Decides which sources and targets survive a reload of the configuration, and which changes need a restart. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The JSON Schema of `routes.toml` for editors, made from the Structs of the loader and of all plugins."""
 
-from __future__ import annotations
-
 import types
 import typing
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """The queues, bindings and subscriptions that stay at other systems after a change of the configuration. Pure."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 

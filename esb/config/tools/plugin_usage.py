@@ -1,7 +1,5 @@
 """Finds the routes and targets that use the components and functions of a plugin. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TypedDict

@@ -1,7 +1,5 @@
 """Compares the rows that fill templates in two configurations, and says in one line what changes for each. Pure."""
 
-from __future__ import annotations
-
 import hashlib
 from typing import Any, Final
 

@@ -3,8 +3,6 @@
 The answer comes from the declarations of the components. A name never has a login, a query or a secret.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable

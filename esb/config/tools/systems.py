@@ -3,8 +3,6 @@
 Flow, `esb graph` and `esb catalog` show this one model. `system_names.py` decides what counts as one system.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Final, Literal, get_args

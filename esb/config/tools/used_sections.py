@@ -1,7 +1,5 @@
 """Finds the sections that a route needs, and so its tables."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final

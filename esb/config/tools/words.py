@@ -1,7 +1,5 @@
 """The descriptions of the keys of `routes.toml`, for the editor's schema and the manual."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import cache
 from importlib.resources import files

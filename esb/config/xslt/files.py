@@ -1,7 +1,5 @@
 """Reads the files of a stylesheet. No processor opens a file itself: each gets what was read here."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final

@@ -5,8 +5,6 @@ options of `transform` get past that setting, so the process can also open no fi
 runs a stylesheet.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import resource

@@ -4,8 +4,6 @@ Within the bus nothing could stop a stylesheet at `step_timeout`, and Saxon woul
 objects must also stay in their thread, and do not survive a fork.
 """
 
-from __future__ import annotations
-
 import atexit
 import hashlib
 import os

@@ -1,7 +1,5 @@
 """A stylesheet with all its files: its version, and its compiled form for XSLT 2.0 and 3.0."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping
 from copy import deepcopy

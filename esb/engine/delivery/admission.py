@@ -3,8 +3,6 @@
 The lane has waited for pauses and limits before. The reasons here concern the deliveries themselves, or an outage.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Awaitable, Callable, Sequence

@@ -1,7 +1,5 @@
 """Joins several deliveries into one, for a target that takes batches."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from hashlib import sha256

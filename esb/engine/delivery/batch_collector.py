@@ -1,7 +1,5 @@
 """Collects the deliveries of a batch from the queue of a target."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from esb.clock import Clock, sleep_or_event

@@ -1,7 +1,5 @@
 """Batches: a target that takes several deliveries at once gets them as one request; each keeps its own outcome."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Knows which published rows of a shared target may still wait in the broker's queue."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """The connection to a target: opens its adapter and calls it within the target's timeout."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Coroutine
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager

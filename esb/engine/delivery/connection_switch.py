@@ -1,7 +1,5 @@
 """Stops one target while an operator has paused its `[connection]`."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Parks a delivery for a doubt that only its lane or its target can see."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 

@@ -3,8 +3,6 @@
 It is a response, although its target reports a rejection.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable
 from hashlib import sha256
 from http import HTTPStatus

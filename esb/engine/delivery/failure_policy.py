@@ -1,7 +1,5 @@
 """Decides the consequence of a failed attempt: another try, a dead letter, a parked delivery or a paused target."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Protocol
 

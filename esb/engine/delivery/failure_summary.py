@@ -1,7 +1,5 @@
 """Describes a failed attempt for the log and the status, which have readers without the right to payloads. Pure."""
 
-from __future__ import annotations
-
 from esb.config.policies.retry import classify
 from esb.errors import DeliveryError, MaybeSent, Rejected
 from esb.message.exchange import Exchange

@@ -3,8 +3,6 @@
 Begin with `FailureWriter.failed`. `failure_policy` makes the decision; this module masks, logs and records it.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence

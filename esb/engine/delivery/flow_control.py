@@ -1,7 +1,5 @@
 """Decides whether and how fast a target is used: pauses, probes, circuit breaker, opening hours and rate limit."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import deque

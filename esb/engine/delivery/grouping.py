@@ -3,8 +3,6 @@
 `SingleDeliveries` takes one at a time. `batch_deliveries` and `pipelining` take several.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ They are read from the message as it came in: a step may have renamed them, and 
 of a lane.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from collections.abc import Callable, Mapping, Sequence

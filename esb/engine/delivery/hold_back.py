@@ -4,8 +4,6 @@ Nothing is sent until the time is over. Unlike a pause, this needs no operator, 
 age of a delivery. A target whose server comes from the message is held back for that server only.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 from typing import Final

@@ -1,7 +1,5 @@
 """Tells the other workers and nodes that a target is held back: the partner sees one client."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final

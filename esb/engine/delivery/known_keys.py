@@ -3,8 +3,6 @@
 A web server sends the same page for both. So the lookup asks again for the last key that was found.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from http import HTTPStatus
 from typing import Final

@@ -7,8 +7,6 @@ states), `outage` (retries during and after an outage), `hold_back` (a pause tha
 Begin with `Lane._work`, the loop of a worker, and `Lane._attempt`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import weakref

@@ -1,7 +1,5 @@
 """The dependencies that all lanes of a bus share."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import UTC, tzinfo

@@ -1,7 +1,5 @@
 """Counts the workers of a lane by their present activity."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Paces the deliveries that wait for an occupied target, and keeps their reason for the status."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 MIN_WAIT_S: Final = 1.0

@@ -7,8 +7,6 @@ target takes no connections are deliveries deferred without an attempt.
 that are known to concern all deliveries.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

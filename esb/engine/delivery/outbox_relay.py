@@ -3,8 +3,6 @@
 Each target has a limited window of rows in memory. Its other rows wait in the store.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import deque

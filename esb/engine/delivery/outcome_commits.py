@@ -3,8 +3,6 @@
 From `begin` until its outcome is on disk, a delivery keeps its slot in the queue and its record as under way.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Collection, Sequence

@@ -3,8 +3,6 @@
 Unlike in a batch, each delivery is a request of its own. Pipelining saves a change of task for each.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Collection, Mapping, Sequence

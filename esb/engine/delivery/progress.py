@@ -4,8 +4,6 @@ A timeout ends most attempts. But it stands still during a wait for a connection
 transaction.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 STALL_TIMEOUTS: Final = 3

@@ -4,8 +4,6 @@ The due rows of one partner for one host are a *share*. While rows wait, the win
 to the front of its queue, a *round* at a time. Of an order key only the first row is due, so no round breaks an order.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 import sys

@@ -1,7 +1,5 @@
 """The queue in memory from which the workers of a lane take their rows."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Sequence

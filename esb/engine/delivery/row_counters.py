@@ -1,7 +1,5 @@
 """Counts the outcome of a part of many rows once for each row."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Sends the deliveries of a lane to its own target. Other senders serve a group's members, or another node."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass

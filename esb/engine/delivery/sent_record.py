@@ -4,8 +4,6 @@ Logins and secrets are removed here, irreversibly. The values of hidden fields s
 masked when they are shown.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from http import HTTPStatus
 from typing import Final

@@ -4,8 +4,6 @@ A server that would pause an ordinary target is held back alone, and then tested
 gets all workers, so one that hangs or has a flood leaves room for the others.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Iterator, Mapping

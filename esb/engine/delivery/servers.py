@@ -1,7 +1,5 @@
 """Finds out whether the deliveries of a target go to one server, and which server a delivery has chosen."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from contextlib import suppress

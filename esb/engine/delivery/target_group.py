@@ -1,7 +1,5 @@
 """A target that consists of several others: each delivery goes to one member, and to another one where that is safe."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The rate and the concurrency that a lane may use: of this process alone, or shared with other workers."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from esb.clock import Clock

@@ -1,7 +1,5 @@
 """Calculates with periods of time, such as the pauses of a target."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 Spans = Sequence[tuple[float, float]]

@@ -1,7 +1,5 @@
 """The rate limit of one process."""
 
-from __future__ import annotations
-
 from esb.clock import Clock
 
 

@@ -1,7 +1,5 @@
 """The outcome of a delivery whose target has reported a success with an unexpected document."""
 
-from __future__ import annotations
-
 from typing import Protocol, runtime_checkable
 
 from esb.engine.store.outbox.parked_responses import UNEXPECTED_RESPONSE, read_parked_response

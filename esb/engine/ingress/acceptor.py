@@ -4,8 +4,6 @@ A message is admitted and planned (`preparer.py`), and committed with its delive
 the source get a result, and may acknowledge the message to its sender.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 
 from esb.config.specs.components import ReplySpec

@@ -1,7 +1,5 @@
 """Commits planned messages, here or at the worker that owns them, and makes the results for their source."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence

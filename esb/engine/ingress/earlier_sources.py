@@ -1,7 +1,5 @@
 """Finds the options that a source had before the bus started, for `Context.earlier_options`."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from pathlib import Path

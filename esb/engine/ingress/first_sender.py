@@ -1,7 +1,5 @@
 """Delivers messages before they are stored, for a source with `keep = "undelivered"`."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from itertools import compress

@@ -1,7 +1,5 @@
 """Forwards received messages to the process that must accept them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Protocol
 

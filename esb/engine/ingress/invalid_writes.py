@@ -1,7 +1,5 @@
 """Answers 400 to a writing request if a target has refused a value of its caller, and nothing of it is written."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, Final

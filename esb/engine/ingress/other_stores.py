@@ -1,7 +1,5 @@
 """Recognises the repeats of messages that the store of another worker has."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Protocol
 

@@ -3,8 +3,6 @@
 `esb.engine.routing.placement` chooses among these places.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Sequence

@@ -4,8 +4,6 @@ Such a caller has no use for a later delivery, and so gets 503 or 504 instead of
 requests that only read.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Decides which requests without a result are a problem for an operator, and for how long."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Measures whether a source keeps its route so busy that a kill from outside may well meet a message in a step."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES, InStep, mark_route

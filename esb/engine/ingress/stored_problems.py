@@ -1,7 +1,5 @@
 """Keeps the problems that sources report through `Context.problems` in the store."""
 
-from __future__ import annotations
-
 import hashlib
 import sqlite3
 from collections.abc import Sequence

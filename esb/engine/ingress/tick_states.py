@@ -1,7 +1,5 @@
 """Tells a timer what has become of its last tick."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Literal, Protocol, runtime_checkable
 

@@ -1,7 +1,5 @@
 """Finds the server and the credentials in the settings of a source, a target or a lookup."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from contextlib import suppress

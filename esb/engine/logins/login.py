@@ -6,8 +6,6 @@ try. When these are refused too, all are held. Then one attempt in each interval
 A protocol with sessions logs in within `Login.guard`. After a refusal there, only a login proves the password. Uses
 with an open session go on working, and the guard refuses the others in place of the server."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -1,7 +1,5 @@
 """Tells the other workers and nodes of each refused login, and of its end: the partner sees one account."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 

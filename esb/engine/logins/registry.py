@@ -1,7 +1,5 @@
 """The logins of a running bus."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from functools import partial

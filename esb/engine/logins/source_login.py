@@ -3,8 +3,6 @@
 A source reports a failure as its health while it handles the error, and sleeps before it tries again. So the report
 counts the refusal, and the sleep lasts until the source may try the login."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import threading

@@ -1,7 +1,5 @@
 """Keeps sources and targets out of the empty mount point of a share that they have used."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

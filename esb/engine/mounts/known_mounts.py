@@ -1,7 +1,5 @@
 """Remembers the mounts of folders over a restart."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sqlite3

@@ -1,7 +1,5 @@
 """Reads the mounts of this process, and decides whether a folder has lost its share."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Collection, Mapping

@@ -1,7 +1,5 @@
 """Finds the folders that only the bus can see, such as /tmp under systemd's PrivateTmp. They end with its process."""
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The main loop of a process of the pool. Its standard input is a socket, on which it answers each request in turn."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import os

@@ -1,7 +1,5 @@
 """Tells whether a process of the pool runs the same code as its bus, which may have started before an upgrade."""
 
-from __future__ import annotations
-
 import sys
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Copies the running configuration to a process of the pool: from memory, and without third-party components."""
 
-from __future__ import annotations
-
 import io
 import pickle
 from collections.abc import Collection

@@ -1,7 +1,5 @@
 """Decides from the processor time of costly plans whether a bus needs its pool."""
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

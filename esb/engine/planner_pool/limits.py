@@ -3,8 +3,6 @@
 Each cgroup above ours limits us too, so the smallest figure counts. A file that is missing sets no limit.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """One process of the pool, as the bus sees it: requests go out at once, and responses return in their order."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import pickle

@@ -4,8 +4,6 @@ They have no state that matters, so the pool ends them at any moment: when they 
 their memory. Their open questions then raise `NoAnswer`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

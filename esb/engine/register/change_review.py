@@ -3,8 +3,6 @@
 Neither makes a start or a change fail.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Iterable, Mapping

@@ -4,8 +4,6 @@ The sources may be a database and its replica, or two shops with equal rows. Onl
 `once` or a waiver.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Final

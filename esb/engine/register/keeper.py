@@ -1,7 +1,5 @@
 """Reads and saves the register of a running bus."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import sqlite3

@@ -3,8 +3,6 @@
 All configurations here are bound: they have their stored names.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Finds the kinds of stored state that one configuration uses and the next one does not. Both are bound. Pure."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 from typing import Final

@@ -4,8 +4,6 @@ A source gets a number when it first runs, and keeps it wherever it moves in the
 (`esb.message.source_names`), and all that is stored for the source is under this name.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from itertools import count
 from typing import Final, Literal, NamedTuple

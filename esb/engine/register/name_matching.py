@@ -3,8 +3,6 @@
 A part keeps its first name as its stored name. The file has its written name, which `was` can change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from itertools import count
 from typing import Final

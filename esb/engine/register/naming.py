@@ -3,8 +3,6 @@
 It only reads, so a start, a change and a command on a stopped bus come to the same result.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable, Iterator
 from pathlib import Path

@@ -3,8 +3,6 @@
 All names are stored names. The store of a run without workers has the number 0.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Sequence
 from typing import Final

@@ -3,8 +3,6 @@
 The functions are pure and count no rows, so a plan and all workers agree without a lock. They take bound
 configurations."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Collection, Iterable
 from typing import Final

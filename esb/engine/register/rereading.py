@@ -1,7 +1,5 @@
 """Says for each source of a changed configuration whether it reads again, or continues at the position of another."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from functools import cached_property
 from typing import Final, Literal

@@ -1,7 +1,5 @@
 """Explains the forecast for a source: what will happen to it, and what its owner can do. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from esb.config.model import Config

@@ -1,7 +1,5 @@
 """Asks the stores of this machine what a source has read. It blocks, and never writes."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable
 from contextlib import suppress

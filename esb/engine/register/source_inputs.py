@@ -3,8 +3,6 @@
 The rule that matches them decides. Only the adapter can tell whether two addresses are spellings of one folder.
 """
 
-from __future__ import annotations
-
 import asyncio
 import posixpath
 from typing import Final, Literal

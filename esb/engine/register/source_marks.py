@@ -1,7 +1,5 @@
 """Gives the sources of a configuration the numbers that the register has for them. Pure."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from esb.config.model import Config

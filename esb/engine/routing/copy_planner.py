@@ -1,7 +1,5 @@
 """Plans the copies that steps such as `tap` send aside. Each is a message of its own."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec import Struct

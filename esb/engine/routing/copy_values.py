@@ -3,8 +3,6 @@
 They are stored among its variables, under names that no expression can set.
 """
 
-from __future__ import annotations
-
 from hashlib import sha256
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Keeps the decimal mark of a file with bodies that are stored as JSON, so that decimal() still reads them right."""
 
-from __future__ import annotations
-
 from copy import copy
 
 from esb.message.message import Message

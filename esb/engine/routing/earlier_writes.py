@@ -1,7 +1,5 @@
 """Whether the requests of a message may have changed another system. Then `reply N` must not drop the message."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from http import HTTPStatus
 from typing import Final

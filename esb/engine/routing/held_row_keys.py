@@ -4,8 +4,6 @@ The key is known where the row goes to its target as it was read, or through one
 computed alone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 from operator import itemgetter
 from typing import Any, NamedTuple

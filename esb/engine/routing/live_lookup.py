@@ -5,8 +5,6 @@ The log of a message that waits also keeps the rows that its steps have used, so
 when they run again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from typing import Any
 from weakref import WeakKeyDictionary

@@ -1,7 +1,5 @@
 """The `extra` of log lines about one message or delivery. The JSON log has it as fields."""
 
-from __future__ import annotations
-
 from esb.engine.store.records import NewMessage, StoredDelivery
 from esb.engine.store.staged.stages import OpenMessage
 from esb.message.message import Message

@@ -1,7 +1,5 @@
 """Hides the hidden values of a message in the texts about it: log lines, reasons and errors."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from itertools import takewhile
 from typing import Any

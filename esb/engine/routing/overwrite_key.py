@@ -1,7 +1,5 @@
 """The order key of a target that overwrites. It is made of the planned delivery, so it cannot fail a message."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 
 from esb.config.sections.overwrites import names_of_values

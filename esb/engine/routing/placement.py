@@ -8,8 +8,6 @@
 `esb.engine.ingress.plan_runner` and `esb.engine.staged.pooled_parts` carry the decision out.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import time

@@ -1,7 +1,5 @@
 """The state of planning one message: its results so far, the decisions that are stored with it, and its listener."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Builds the record that is stored for a planned message. Its reason and its errors have no hidden values."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

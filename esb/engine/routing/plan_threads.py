@@ -1,7 +1,5 @@
 """Starts the threads that plan for a route, and keeps a plan that begins again from logging twice."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -1,7 +1,5 @@
 """Decides the state of a message from the results of its cases and its recipients. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

@@ -5,8 +5,6 @@ Only the control bus can mark a message: `esb-` headers of senders are removed. 
 headers, so it also holds for parts, for other routes, and after a restart.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """The purpose for which steps run. Each effect of planning, such as a count or a line in the log, asks it."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager

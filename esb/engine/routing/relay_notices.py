@@ -1,7 +1,5 @@
 """Reports a delivery that ignores a property of its sender: the reply address, the correlation id or the expiration."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from esb.config.sender_properties import PASS_HINT, SenderProperties

@@ -1,7 +1,5 @@
 """Translates between the engine and a step that asks a renamed target. The step knows the written names only."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 

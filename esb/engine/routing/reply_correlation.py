@@ -1,7 +1,5 @@
 """Builds the replies for senders that wait for the outcome of their message, and passes them to their requests."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager

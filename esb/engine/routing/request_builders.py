@@ -1,7 +1,5 @@
 """Asks the targets with `Component.builds_request` for their requests. Lanes, dry runs and tests all ask here."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import logging

@@ -1,7 +1,5 @@
 """Runs a staged step for a stored message: calls its functions, plans its requests, and applies their replies."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass

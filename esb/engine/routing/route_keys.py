@@ -1,7 +1,5 @@
 """Computes the keys and the turn that a route gives to a message, and to each of its parts."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Counts the rows of tables that messages use, and notes the rows that a dry run misses."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Recognises a recipient that several true cases name with the same steps, so that it gets the message once."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 

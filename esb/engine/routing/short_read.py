@@ -3,8 +3,6 @@
 Only what is known to be harmless is allowed. Anything else means the whole tree.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from copy import copy
 from typing import Any, Final

@@ -3,8 +3,6 @@
 A renamed field must not decide such a condition.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from esb.config.specs.routes import RouteSpec

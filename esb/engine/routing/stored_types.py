@@ -4,8 +4,6 @@ The types are stored beside the JSON, so no data can look like them, and an oper
 of their own, with only the branches that lead to a type.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import date
 from decimal import Decimal

@@ -1,8 +1,6 @@
 """Saves the variables of a message (`local`) with the messages that are made of it: parts, aggregated messages and
 responses. Other messages need no copy, because their steps run again from the stored body."""
 
-from __future__ import annotations
-
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Mapping
 from datetime import UTC, date, datetime, time, timedelta, timezone

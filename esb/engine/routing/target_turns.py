@@ -1,7 +1,5 @@
 """Computes the place of a planned message in the order of its targets, for a route that has no `order_by` itself."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from esb.config.model import Config

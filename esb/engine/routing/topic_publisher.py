@@ -2,8 +2,6 @@
 
 An event is a message of its topic. It is done at its commit, and stays in the store for the subscribers."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec import Struct

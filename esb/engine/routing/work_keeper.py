@@ -2,8 +2,6 @@
 
 Each entry has the inputs for which it is valid, and an estimate of its memory."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, Final
 

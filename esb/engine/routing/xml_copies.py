@@ -3,8 +3,6 @@
 The check runs where bytes leave a route, since a later step may restore a namespace, or write another format.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The limit `max_bad` of a split: counts the invalid parts of a message, and describes the first of them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -4,8 +4,6 @@ An expression sees the whole message. Where it names a field of something that r
 the number of an order above its lines, it sees the one that the part is in.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import chain, islice, repeat, takewhile

@@ -3,7 +3,5 @@
 It has its own module because commands print the number, and must not import the engine for it.
 """
 
-from __future__ import annotations
-
 MAX_CHUNK_PARTS = 500
 """Parts of one commit."""

@@ -1,7 +1,5 @@
 """Commits the chunks of a split."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Container

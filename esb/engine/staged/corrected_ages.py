@@ -4,8 +4,6 @@ A corrected row gets the age of the bad row that it replaces, so that the guard 
 guard cannot, the row or its file is held.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Collection
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 Equal rows are no proof of a repeat. They are therefore parked, and an operator can still send them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from collections.abc import Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Gives an aggregating step the items that its group has so far (`FoldMembers.fold_with_items`)."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections import defaultdict
 from collections.abc import Mapping, Sequence

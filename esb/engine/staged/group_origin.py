@@ -1,7 +1,5 @@
 """The facts that a group keeps of its messages, for the message that is made of them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec import Struct

@@ -3,8 +3,6 @@
 That spares one commit for each message of a route with `order_by`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Sequence
 from dataclasses import dataclass
 from functools import partial

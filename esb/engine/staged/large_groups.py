@@ -1,8 +1,6 @@
 """Makes the message of a complete group within limits. A group that is too large is copied piece by piece into one
 quarantined message, so that it is never in memory."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 from contextlib import ExitStack
 

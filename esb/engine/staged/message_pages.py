@@ -1,7 +1,5 @@
 """Reads the stored messages that wait for the splitter, a page at a time. Each reader returns a message once."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import cache
 from itertools import islice

@@ -1,7 +1,5 @@
 """Plans the requests of a RemoteStep, which are all sent at once, and caches their replies."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 from hashlib import sha256
 

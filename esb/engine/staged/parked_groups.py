@@ -1,7 +1,5 @@
 """Parks a group whose configuration can no longer be built, so that a release continues it with the running one."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Gives each guess that is made while a message is split to the part that it is about."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, TypeVar

@@ -4,8 +4,6 @@ ones.
 A process reads each part again from its bytes, as the bus does with a stored part.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

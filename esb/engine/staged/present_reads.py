@@ -3,8 +3,6 @@
 A later reply would be the value of another moment, and the route would store it with the time of this tick.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Final
 

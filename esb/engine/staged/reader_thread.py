@@ -1,7 +1,5 @@
 """The one thread in which a body is read from its first part to its last."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Decides whether a released message sends a request again, or reuses the reply from its earlier run."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec import Struct

@@ -1,8 +1,6 @@
 """The requests of a staged step: one interface for steps that send all requests at once (RemoteStep) and for steps that
 send one after the other (SerialStep)."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable
 from typing import Protocol, TypeVar

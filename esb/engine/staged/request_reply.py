@@ -1,8 +1,6 @@
 """The task of steps that send requests to other systems. Requests are sent as deliveries, with the retries and limits
 of their targets; a message continues when it has its replies."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import sqlite3

@@ -3,8 +3,6 @@
 Different rows can be alike. Likeness is therefore a reason to park a row, never to drop it.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from array import array

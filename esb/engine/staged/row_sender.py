@@ -1,7 +1,5 @@
 """Sends a part of many rows. Its target gets the delivery that each row would have alone, and all in one call."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Iterator, Mapping

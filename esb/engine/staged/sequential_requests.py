@@ -1,7 +1,5 @@
 """The requests of a SerialStep, which are sent one after the other."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec.structs import replace

@@ -3,8 +3,6 @@
 The body is streamed in constant memory when the codec can do so. `part_reader.py` plans the parts.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Generator, Iterable, Iterator, Sequence

@@ -1,8 +1,6 @@
 """The loop of a task that processes staged messages: it runs when it is woken, when a time has come, and again after an
 error of the store."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence

@@ -1,7 +1,5 @@
 """Planning that goes on after the commit: splitting, aggregating, and steps that ask other systems."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 

@@ -1,8 +1,6 @@
 """Subscriptions to topics: each subscriber gets every event once, in order, from its position. A paused one falls
 behind without using memory."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Gives the parts that a codec reads the `types` and the `shape` of the read step."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Any
 

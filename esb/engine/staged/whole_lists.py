@@ -8,8 +8,6 @@ are `sent` as parts too, the keys of `held` rows, or held rows of which nothing 
 rows can say that the last row may be cut off (`unended`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import time

@@ -3,8 +3,6 @@
 Each commit updates the counts, so no query scans for them.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Protocol

@@ -3,8 +3,6 @@
 A reference names a body, and its hash proves that the holder has seen that body.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 import sqlite3

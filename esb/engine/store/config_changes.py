@@ -4,8 +4,6 @@ Configurations that differ only by edited rows may come once a minute. Such a co
 is left that could be planned by it.
 """
 
-from __future__ import annotations
-
 import hashlib
 import sqlite3
 from bisect import bisect_left

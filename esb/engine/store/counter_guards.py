@@ -1,8 +1,6 @@
 """The state that keeps a counter from giving a number twice: which store owns the counters, and whether they are
 uncertain. A restore and the removal of a store respect it, also in a bus that counts nothing itself."""
 
-from __future__ import annotations
-
 import sqlite3
 
 from esb.engine.store.outbox.transaction import Transaction

@@ -4,8 +4,6 @@ The kernel's kill for lack of memory leaves the same traces as `kill -9`. So an 
 such as SIGSEGV was recorded, or if a message was in a step where a kill would hardly have met it.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Collection, Sequence
 from typing import Final, Literal

@@ -5,8 +5,6 @@ another worker or node has the message, the piece stands alone, and its key name
 batch, whose key also names each of its messages.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 from collections.abc import Sequence

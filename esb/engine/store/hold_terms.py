@@ -1,7 +1,5 @@
 """The legal holds as pruning reads them, and as a new store takes them over."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterable
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 The hash of a record covers the hash before it, its number, time, actor and kind, and a salted digest of its details
 (object and reason). So the details can lose a person's value while all hashes stay. Hashes are over plain values."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import sqlite3

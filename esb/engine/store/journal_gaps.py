@@ -1,8 +1,6 @@
 """The gaps that retention leaves in the journal's chain. A gap keeps the hashes at both of its ends, and a record of
 the chain has the digest of all gaps."""
 
-from __future__ import annotations
-
 import logging
 import sqlite3
 from collections.abc import Iterable, Sequence

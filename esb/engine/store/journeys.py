@@ -1,7 +1,5 @@
 """Reads a stored message with its deliveries and their attempts. Never writes."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import Mapping, Sequence

@@ -4,8 +4,6 @@ Work is used once, and only if the row still has the inputs that it was made of.
 cache takes nothing new, because the oldest messages of a backlog go on first.
 """
 
-from __future__ import annotations
-
 import threading
 import weakref
 from collections import deque

@@ -1,7 +1,5 @@
 """Maintenance of a running store: prunes expired rows, removes their files, and keeps the WAL and the file small."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from collections import Counter

@@ -4,8 +4,6 @@ Each of these is a "kind of memory". Each table belongs to a kind, or is in `NO_
 schema. This module never writes.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Bounds the two records that outlive messages: the accounting is merged, and old actions are deleted."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Sequence
 

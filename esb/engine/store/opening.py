@@ -1,7 +1,5 @@
 """Opens a store: takes its lock, connects its parts, and closes them in reverse."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Iterator

@@ -1,7 +1,5 @@
 """All SQL on the tables `partner` and `partner_name`: the evidence of the good documents of each partner."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """The table `pause`, and the pauses in the journal of actions."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import sqlite3

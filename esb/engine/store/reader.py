@@ -1,7 +1,5 @@
 """Reading connections: one for a stopped bus or a second process, and two for a running store."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 import time

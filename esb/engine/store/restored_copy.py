@@ -4,8 +4,6 @@ The copy is marked until that start, which gives it a new generation and pauses 
 the same deliveries.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 import sqlite3

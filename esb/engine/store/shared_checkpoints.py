@@ -1,7 +1,5 @@
 """The files beside the stores of workers, with the checkpoints that they share."""
 
-from __future__ import annotations
-
 import hashlib
 from pathlib import Path
 

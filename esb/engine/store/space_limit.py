@@ -4,8 +4,6 @@ Each of the two has a share of the space that it keeps, whatever else fills the 
 keys and unfinished messages are never deleted for space. A route that floods the store gives way before the others.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import sqlite3

@@ -1,8 +1,6 @@
 """The start of a store, before it is used: checks the file, counts the work that was in progress, and detects a jump of
 the clock."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import sqlite3

@@ -1,7 +1,5 @@
 """The open store: it accepts messages, settles deliveries, runs transactions and queries, and has its other parts."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from collections.abc import Callable, Collection, Mapping, Sequence

@@ -2,8 +2,6 @@
 acknowledgement, a split message until its position is committed. So a message that all its targets have needs no rows.
 Outcomes wait here until their chunk is committed."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress

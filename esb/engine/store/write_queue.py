@@ -1,7 +1,5 @@
 """The queue of the writer, and the choice of its next transaction. No acceptance waits for a timer."""
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_left
 from collections import deque

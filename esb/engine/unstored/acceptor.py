@@ -1,7 +1,5 @@
 """The `accept` of a source with `keep = "undelivered"`, whose requests leave no record."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterable
 from io import BytesIO

@@ -1,7 +1,5 @@
 """Counts the requests that leave no record, for the accounting."""
 
-from __future__ import annotations
-
 from collections import Counter
 from functools import partial
 from typing import Final

@@ -1,7 +1,5 @@
 """One delivery of a request in memory: its way to the lane, and its outcomes."""
 
-from __future__ import annotations
-
 import asyncio
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """One message of a request in memory: the request itself, or one that has entered another route."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 from msgspec.structs import replace
 

@@ -1,8 +1,6 @@
 """The record of a write whose outcome is unknown. A note is committed before the write is sent, so that a crash leaves
 a record too. Neither has a body, a header or a query."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

@@ -1,7 +1,5 @@
 """Continues the planning of a message in memory, as the tasks of `esb.engine.staged` do for a stored one."""
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Makes the record of a request that has ended in memory: the rows that any message has, in their final state."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from esb.engine.store.records import Acceptance, NewDelivery, NewMessage, PastAnswer, RequestHistory

@@ -3,8 +3,6 @@
 `esb.engine.store.staged.replies` does the same for stored messages.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 

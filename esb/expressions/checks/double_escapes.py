@@ -1,7 +1,5 @@
 """Finds an escape by hand in an expression whose value esb escapes itself."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Any, Final

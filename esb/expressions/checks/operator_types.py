@@ -1,7 +1,5 @@
 """Static types of operators: which operand types fit together, and the type of the result."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final, Literal
 

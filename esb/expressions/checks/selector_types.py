@@ -1,7 +1,5 @@
 """Checks selectors, and `has()` of paths that have a selector or begin with a named value."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Any, Final, Protocol
 

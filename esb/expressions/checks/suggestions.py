@@ -1,7 +1,5 @@
 """Hints for unknown names: similar names, names of other languages, hyphens in field names."""
 
-from __future__ import annotations
-
 import difflib
 import re
 from collections.abc import Iterable, Mapping

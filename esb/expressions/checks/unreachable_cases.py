@@ -3,8 +3,6 @@
 A case is reported only when the expressions themselves prove it; in doubt a case counts as reachable.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator, Sequence
 from decimal import Decimal
 from itertools import combinations

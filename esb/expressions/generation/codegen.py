@@ -5,8 +5,6 @@ read by plain subscription, a comparison with a literal uses Python's operator w
 message is built only after an error (see `error_mapping`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from datetime import date

@@ -1,7 +1,5 @@
 """Generates the comparisons of literals, which follow plain CEL. `value_codegen` has those of a message."""
 
-from __future__ import annotations
-
 from typing import Any, Protocol
 
 from esb.expressions.generation import repetition_codegen as repeated

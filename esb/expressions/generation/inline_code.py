@@ -3,8 +3,6 @@
 Such a case can neither fail nor guess. Any other value goes to the `general` code, which defines the result.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from decimal import Decimal

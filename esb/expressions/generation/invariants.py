@@ -5,8 +5,6 @@ or its error is kept in the memo `c` together with the variables that it has rea
 objects.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from operator import is_
 from typing import Any, Final, NoReturn, Protocol

@@ -1,7 +1,5 @@
 """Generates macros: loops over lists and maps, and names for values."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
 from typing import Any, Final, Protocol

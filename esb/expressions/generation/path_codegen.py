@@ -1,7 +1,5 @@
 """Generates the reading of fields and items: `a.b.c`, `a[0]`, `a.?b` and `a[?key]`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Protocol
 

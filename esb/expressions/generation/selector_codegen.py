@@ -1,7 +1,5 @@
 """Generates the reading of a path with selectors."""
 
-from __future__ import annotations
-
 from typing import Any, Protocol
 
 from esb.expressions.generation import invariants, path_codegen

@@ -1,7 +1,5 @@
 """Calls a function again with arguments of the types that it declares, after it has refused those of a message."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from datetime import date, timedelta
 from decimal import Decimal

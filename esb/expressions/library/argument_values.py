@@ -1,7 +1,5 @@
 """Reads the arguments of functions that take a text or a count in any spelling."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

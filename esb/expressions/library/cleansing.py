@@ -3,8 +3,6 @@
 An ambiguous value is an error, never a guess.
 """
 
-from __future__ import annotations
-
 import re
 from decimal import Decimal
 from functools import lru_cache

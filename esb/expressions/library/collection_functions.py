@@ -1,7 +1,5 @@
 """Functions that take lists and maps apart, combine them, or compare them as sets. Each item costs a step."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import timedelta
 from decimal import Decimal

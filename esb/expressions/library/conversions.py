@@ -1,7 +1,5 @@
 """Conversions between types: int(), uint(), double(), decimal(), string(), bytes(), bool(), duration()."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from datetime import date, datetime, timedelta

@@ -1,7 +1,5 @@
 """Digests, signatures, and the encodings of texts for other protocols. A text counts as its UTF-8."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

@@ -1,7 +1,5 @@
 """The function `format` of cel-spec: `"%s has %d".format([name, count])`."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterator, Mapping

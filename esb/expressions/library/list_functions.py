@@ -1,7 +1,5 @@
 """Functions of lists and maps: the lists extension of CEL, `merge`, totals and groups. Each item costs a step."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Mapping, Sequence
 from decimal import Decimal
 from functools import reduce

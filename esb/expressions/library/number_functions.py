@@ -1,7 +1,5 @@
 """The math extension of cel-go, also for decimals and texts, and `formatNumber`."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable

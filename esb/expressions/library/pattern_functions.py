@@ -1,7 +1,5 @@
 """The regex extension of CEL. Patterns are RE2, as for `matches`. Each match costs a step."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from itertools import islice

@@ -1,7 +1,5 @@
 """Text functions: the standard ones and the strings extension of cel-spec. Positions count code points."""
 
-from __future__ import annotations
-
 import base64
 import binascii
 from collections.abc import Mapping

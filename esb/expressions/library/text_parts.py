@@ -1,7 +1,5 @@
 """Functions that cut and fill texts. None of them fails for a text that is too short."""
 
-from __future__ import annotations
-
 import re
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Timestamps and durations: parsing, formatting, and their parts in a time zone."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime, timedelta, timezone, tzinfo

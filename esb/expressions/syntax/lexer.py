@@ -1,7 +1,5 @@
 """Splits the text of an expression into tokens (cel-spec, section Syntax)."""
 
-from __future__ import annotations
-
 import re
 from typing import Any, Final
 

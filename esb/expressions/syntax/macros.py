@@ -1,7 +1,5 @@
 """Expands macros: calls that bind variables or test for missing fields, known by name and number of arguments."""
 
-from __future__ import annotations
-
 from typing import Any, Final, Protocol
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Parses tokens into a syntax tree: precedence climbing for the grammar of cel-spec, with limits on depth."""
 
-from __future__ import annotations
-
 import re
 from typing import Any, Final, TypeVar
 

@@ -5,8 +5,6 @@
 Begin with `watcher.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 

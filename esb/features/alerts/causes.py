@@ -1,7 +1,5 @@
 """The causes of held items: the groups that `esb held` lists, with the names that a notification may have."""
 
-from __future__ import annotations
-
 import hashlib
 import sqlite3
 from collections import Counter

@@ -1,7 +1,5 @@
 """Sends one notification to one `[notify.NAME]`. Errors never repeat an address, because it may be a secret."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -1,7 +1,5 @@
 """`esb alerts`: lists the incidents of `[alert.*]`, and sends a test notification."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import TYPE_CHECKING
 

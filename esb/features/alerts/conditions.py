@@ -1,7 +1,5 @@
 """The conditions of `[alert.*]`, checked against the figures of one moment. Pure functions."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime, tzinfo

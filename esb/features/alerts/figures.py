@@ -1,7 +1,5 @@
 """The figures that alerts need beside the status. Each worker and node gives its own, and they are merged."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping

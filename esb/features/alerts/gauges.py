@@ -1,7 +1,5 @@
 """The gauges from which Prometheus raises the same alarms as `[alert.*]`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from time import time

@@ -1,7 +1,5 @@
 """Opens, changes and resolves incidents by findings, and decides which notifications are due. Pure functions."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Final

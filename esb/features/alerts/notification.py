@@ -1,8 +1,6 @@
 """The content of a notification, in the form of each channel. It has numbers, error codes and names, such as those of
 files and fields, and never a value of a message. Pure functions."""
 
-from __future__ import annotations
-
 import html
 from collections.abc import Sequence
 from email.message import EmailMessage

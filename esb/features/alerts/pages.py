@@ -1,7 +1,5 @@
 """The page of the alerts."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from aiohttp import web

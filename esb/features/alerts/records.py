@@ -1,7 +1,5 @@
 """Incidents as they are stored, and as the status shows them."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import Iterable, Mapping

@@ -1,7 +1,5 @@
 """Figures that need several checks: the attempts of the last minutes, and the exact time of a route's last message."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Mapping
 from datetime import datetime

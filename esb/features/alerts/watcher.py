@@ -3,8 +3,6 @@
 Every member keeps a copy of the incidents in its store, so that another one can take over. The watcher reads all copies
 at each check, and sends out the incidents that a member lacks. A notification is stored before it is sent."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence

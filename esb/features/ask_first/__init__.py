@@ -3,8 +3,6 @@
 Begin with `question.py`. `verdict.py` reads the answer.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from esb.hooks import hook

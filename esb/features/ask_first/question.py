@@ -6,8 +6,6 @@ crash, on any node, and keeps its place in the order:
     possibly sent --waits--> WAITS_TO_ASK --is asked about--> delivered, parked, or MAY_REPEAT --is sent--> no note
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial

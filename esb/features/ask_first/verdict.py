@@ -1,7 +1,5 @@
 """Decides from the answer to a question whether a delivery has arrived. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Any, Final, Literal

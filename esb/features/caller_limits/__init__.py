@@ -4,8 +4,6 @@ Begin with `gate.py`. `limits.py` decides how many messages may pass, `slots.py`
 `counts.py` counts the calls for the report.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial

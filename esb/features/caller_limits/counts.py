@@ -1,8 +1,6 @@
 """Counts the calls of each caller by day (UTC), source, and version of the contract: in memory, until the maintenance
 saves them in the table `caller_day`."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable, Mapping
 from functools import partial

@@ -1,8 +1,6 @@
 """The `accept` of a source that has limits, versions or logins: it comes before the `Acceptor`, so that a message
 is counted once, by the worker that has received it. Other sources have no gate."""
 
-from __future__ import annotations
-
 import hashlib
 import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """`limit` and `quota` of one source: decides how many messages of a caller may pass, and says so in HTTP's words."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -4,8 +4,6 @@ The file has a salt and `SLOTS` slots. A slot holds a hash of its caller, never 
 caller has all tokens and has sent nothing today, so no count is forgotten. Callers that find no slot share one.
 """
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import mmap

@@ -4,8 +4,6 @@ Begin with `trial.py`. `control.py` starts and resumes a trial, `evidence.py` co
 makes the tried configuration the running one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING

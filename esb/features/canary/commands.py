@@ -1,7 +1,5 @@
 """`esb canary`: tries a configuration on some of the messages before it runs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import TYPE_CHECKING
 

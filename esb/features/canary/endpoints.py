@@ -5,7 +5,6 @@ from typing import Final, Literal, TypedDict
 
 from msgspec import to_builtins
 
-# No postponed annotations: a TypedDict would not see `Required` and `NotRequired` in them.
 from esb.admin.api.merge_rules import Identity, MemberResponse
 from esb.admin.changes.approvals import ChangeState
 from esb.admin.changes.impact_view import ImpactJson, hide_in_impact

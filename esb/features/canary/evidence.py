@@ -1,7 +1,5 @@
 """The results of a canary trial, of this process and of the others in the group. They survive a restart."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Mapping, Sequence
 from typing import Final, Literal

@@ -1,7 +1,5 @@
 """Makes the configuration on trial the running one: for an operator, or by itself when the trial has passed."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 

@@ -1,7 +1,5 @@
 """The outcomes of the messages that a configuration planned: the figures by which a canary is judged."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterable, Mapping
 from typing import Final

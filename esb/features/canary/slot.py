@@ -1,7 +1,5 @@
 """Holds the canary trial of a bus. Without one, every message is planned by the running configuration."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from esb.config.model import Config

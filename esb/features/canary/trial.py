@@ -1,8 +1,6 @@
 """A canary trial: another configuration plans a share of the messages, and both configurations are compared on every
 message."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import logging

@@ -1,7 +1,5 @@
 """`esb catalog`: writes a static site about one or several configurations."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import suppress

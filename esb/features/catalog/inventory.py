@@ -1,8 +1,6 @@
 """The registry of one or several configurations: routes, systems, data classes, service levels, days, tests, and
 the handling of errors in words."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Final

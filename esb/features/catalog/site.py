@@ -1,7 +1,5 @@
 """The files of the catalog. They depend on the configuration alone, and need neither a server nor scripts."""
 
-from __future__ import annotations
-
 import json
 import re
 import zlib

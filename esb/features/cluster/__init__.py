@@ -4,8 +4,6 @@ Begin with `nodes/group_node.py`. A bus without a broker uses this feature only 
 keys, which remain from a time with one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from pathlib import Path

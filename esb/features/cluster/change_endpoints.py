@@ -4,7 +4,6 @@ Each node plans and changes as if the command were typed there. The first worker
 supervisor changes all workers or none.
 """
 
-# No postponed annotations: a TypedDict would not see `Required` and `NotRequired` in them.
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """The checks of `esb doctor` for the broker and the other nodes."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final, cast
 

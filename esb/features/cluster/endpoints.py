@@ -1,6 +1,5 @@
 """Endpoints that list the nodes of a group with their states, remove a node, and reclaim deliveries."""
 
-# No postponed annotations: a TypedDict would not see `Required` and `NotRequired` in them.
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """A received message on its way to the worker or node that must accept it, and the result on its way back."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final

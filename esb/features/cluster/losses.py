@@ -1,7 +1,5 @@
 """The record of what was lost with a forgotten node. Every node saves it, and shows it in `esb account`."""
 
-from __future__ import annotations
-
 import sqlite3
 from typing import Final
 

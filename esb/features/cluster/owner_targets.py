@@ -1,7 +1,5 @@
 """The targets that lead to the owners of keys. Every bus imports this module; `nodes/key_routing.py` does the work."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 

@@ -4,8 +4,6 @@ They fail with the broker, another node or a system that is read. They would fai
 counted them would have no node left.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

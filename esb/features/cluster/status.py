@@ -1,7 +1,5 @@
 """The group's part of the status: silent nodes, the configuration of each node, and lost queues."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from collections import Counter

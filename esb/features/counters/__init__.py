@@ -3,8 +3,6 @@
 Begin with `requests.py`, which has everything that other workers and nodes ask of the owner.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING

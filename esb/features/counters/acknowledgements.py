@@ -1,6 +1,5 @@
 """Endpoints that list and close the interchanges which are refused or not acknowledged, and their problems."""
 
-# No postponed annotations: a TypedDict would not see `Required` and `NotRequired` in them.
 from typing import Final, NotRequired, TypedDict
 
 from esb.admin.api.payload_fields import Reason

@@ -1,8 +1,6 @@
 """The acknowledgements that sent documents wait for. An entry is written before its document is sent, so that no
 answer can come too early."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Sequence
 from hashlib import sha256

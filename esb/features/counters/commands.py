@@ -1,8 +1,6 @@
 """`esb counters` shows and sets the counters. `esb acks` lists and closes the interchanges that are refused or not
 acknowledged."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import TYPE_CHECKING

@@ -1,7 +1,6 @@
 """Endpoints that show and set the counters. Every worker and node gets the request, and the owner of the counters
 answers it."""
 
-# No postponed annotations: a TypedDict would not see `Required` and `NotRequired` in them.
 from typing import Annotated, Final, NotRequired
 
 from esb.admin.control_bus import ControlBus

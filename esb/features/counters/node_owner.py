@@ -4,8 +4,6 @@ Requests and replies are broadcasts. Another node takes the next lock only after
 the group; it has no numbers then, and waits until an operator sets them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from functools import partial

@@ -1,8 +1,6 @@
 """Inserts control numbers into a delivery just before it is sent, and announces the acknowledgements that it waits
 for. So planning uses up no number, and the numbers ascend in the order of sending."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Sequence

@@ -1,8 +1,6 @@
 """The counters, and the numbers that they have given. A ticket names one use, so that a repeat gets the same
 numbers."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Mapping, Sequence
 from typing import Final

@@ -3,8 +3,6 @@
 The owner does not change while its store exists. While it is away, deliveries that need it wait.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress

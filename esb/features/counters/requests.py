@@ -1,7 +1,5 @@
 """The requests to the store that owns the counters. Each is one transaction, and may be repeated."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from hashlib import sha256
 

@@ -1,7 +1,5 @@
 """Copies the dead letters of a target to a route or another target: `dead_letters` of `[target.NAME]`."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Makes a message of a dead letter, in the transaction of its outcome. So no crash loses or repeats the copy."""
 
-from __future__ import annotations
-
 import sqlite3
 from typing import Final
 

@@ -4,8 +4,6 @@ Read `draft.py` first, then `editing.py`, `checking.py` and `applying.py`. The p
 contain, and `deployments.py` notices a deployment that overwrites applied drafts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Remembers the applied drafts of a file until a deployed file contains them, so that their loss is noticed."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator, Mapping
 

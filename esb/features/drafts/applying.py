@@ -1,8 +1,6 @@
 """Applies a draft in three steps: its file is written, the usual apply runs, and the draft is closed or the file is put
 back. All checks come before the first step, because a start or a watcher applies a written file."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Mapping
 from functools import partial

@@ -1,7 +1,5 @@
 """The only way from a draft to a configuration: hidden values are put back, the guard runs, then the loader."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

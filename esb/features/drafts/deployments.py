@@ -3,8 +3,6 @@
 The status shows that draft as a problem until somebody applies or discards it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import secrets

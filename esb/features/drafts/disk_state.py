@@ -4,8 +4,6 @@ A draft begins from what runs, but is applied through the files. So each file th
 is somebody's edit and a conflict.
 """
 
-from __future__ import annotations
-
 import asyncio
 import codecs
 import secrets

@@ -1,7 +1,5 @@
 """A draft, and its record in the store."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Endpoints that make, change and discard drafts."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from difflib import SequenceMatcher

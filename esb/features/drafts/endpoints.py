@@ -1,7 +1,5 @@
 """Endpoints for drafts of the configuration."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

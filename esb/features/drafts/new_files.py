@@ -1,7 +1,5 @@
 """Writes the text of a file together with the new tables and tests that it needs. No other file is overwritten."""
 
-from __future__ import annotations
-
 import codecs
 from collections.abc import Iterable, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The pages of drafts: their list, the editor of the configuration's text, and the plan of a draft."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from aiohttp import web

@@ -1,7 +1,5 @@
 """The SQL for drafts, which are changes that are not applied yet. Each write names the revision it expects."""
 
-from __future__ import annotations
-
 import sqlite3
 from typing import Literal
 

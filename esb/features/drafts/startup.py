@@ -1,7 +1,5 @@
 """The steps of a start: takes over the drafts of an earlier store, and closes those that were applied."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from collections.abc import Mapping, Sequence

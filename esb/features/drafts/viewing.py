@@ -1,7 +1,5 @@
 """Endpoints that show drafts: the list, one draft with its problems, its plan, and a message tried on it."""
 
-from __future__ import annotations
-
 import asyncio
 from difflib import unified_diff
 from typing import TypedDict, final

@@ -1,7 +1,5 @@
 """The drafts of the configuration that wait for an approval, for the status and so for alerts."""
 
-from __future__ import annotations
-
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.bus_status import WaitingDraft
 from esb.features.drafts.draft import ConfigDraft, read_all

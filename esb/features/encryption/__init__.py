@@ -3,8 +3,6 @@
 Begin with `key_watcher.py`. The engine itself seals and opens values (`esb/engine/store/encryption/`).
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from esb.hooks import hook

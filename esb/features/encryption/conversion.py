@@ -4,8 +4,6 @@ The order: rows, files, a search for values that were missed, and the removal of
 Only then are the earlier keys forgotten. Each part can be repeated, so that a kill costs time and nothing else.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import sqlite3

@@ -4,8 +4,6 @@ A new key first only opens values. It seals after the secret has stayed the same
 have it too, and a file that was half written has been completed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import sqlite3

@@ -1,7 +1,5 @@
 """The problem `encryption` of the status. The bus stays ready."""
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 from pathlib import Path

@@ -4,8 +4,6 @@
 what is left. The engine itself keeps held messages and sends no erased delivery. `commands.py` has `esb subject`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """`esb subject`: finds, exports and erases the data of one person, and places legal holds."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final

@@ -1,7 +1,5 @@
 """Endpoints for the data of one person, and for legal holds."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from esb.admin.endpoints.endpoint import NO_PREVIEW, Endpoint

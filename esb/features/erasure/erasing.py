@@ -1,7 +1,5 @@
 """Finds, exports and erases the messages of a subject. Neither a response nor the journal repeats its value."""
 
-from __future__ import annotations
-
 import re
 import sqlite3
 from collections.abc import Collection, Mapping

@@ -1,7 +1,5 @@
 """Places, lists and releases legal holds."""
 
-from __future__ import annotations
-
 import re
 import sqlite3
 from typing import Final, TypedDict

@@ -1,7 +1,5 @@
 """Computes the business keys of messages that were stored before their route had them."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from collections import Counter

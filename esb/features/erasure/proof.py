@@ -1,7 +1,5 @@
 """The search at the end of an erasure. A request waits for it only for a while, and the next one lets it go on."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import sqlite3

@@ -1,6 +1,5 @@
 """The requests about subjects. They are all posted, so that no value is in an address."""
 
-# No postponed annotations: a TypedDict would not see `Required` in them.
 from typing import Required, TypedDict
 
 from esb.admin.control_bus import ControlBus

@@ -3,8 +3,6 @@
 `endpoints.py` reads them from the store, and `commands.py` has `esb evidence`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """`esb evidence` writes the signed documents and receipts of a message into a folder."""
 
-from __future__ import annotations
-
 import gzip
 import re
 from base64 import b64decode

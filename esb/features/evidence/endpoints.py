@@ -1,6 +1,5 @@
 """The endpoint that gives the evidence of a message."""
 
-# No postponed annotations: a TypedDict would not see `Required` and `NotRequired` in them.
 import asyncio
 from base64 import b64encode
 from typing import Final, NotRequired, TypedDict

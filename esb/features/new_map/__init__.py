@@ -4,8 +4,6 @@ Begin with `suggestion.py`. `scopes.py` lists the values of the source, `terms.p
 `matching.py` builds an outline with `field_choice.py` and `list_choice.py`. `map_text.py` writes it as TOML.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 

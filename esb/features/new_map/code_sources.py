@@ -1,7 +1,5 @@
 """Finds the fields that may be the key of a lookup table for a value that looks like a code."""
 
-from __future__ import annotations
-
 import re
 from itertools import islice
 from typing import Final

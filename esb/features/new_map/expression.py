@@ -1,7 +1,5 @@
 """Expressions whose paths are kept apart from their other text, so that a map can give a name to a repeated path."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Collection

@@ -1,7 +1,5 @@
 """Chooses the rule of one field among the candidates that fit, and says what the samples leave open."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import tzinfo

@@ -1,7 +1,5 @@
 """Flattens nested lists into one list, such as the rows of a table. Each row keeps the item of each level."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from functools import cache
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Candidates for the condition that filters a list, and for the key that sorts it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from datetime import UTC

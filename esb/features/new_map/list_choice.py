@@ -1,8 +1,6 @@
 """Finds the list of the source from which a wanted list is made: as it is, flattened, filtered, sorted, grouped,
 or split from a text."""
 
-from __future__ import annotations
-
 import operator
 import re
 from collections.abc import Iterator, Sequence

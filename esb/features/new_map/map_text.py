@@ -1,7 +1,5 @@
 """Writes an outline as the TOML of maps and lookups, with a comment for each mark."""
 
-from __future__ import annotations
-
 import csv
 import io
 import re

@@ -1,7 +1,5 @@
 """The reasons in the comments `# GUESS` and `# GAP`."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from esb.features.new_map.expression import Expression, spell

@@ -1,7 +1,5 @@
 """Walks the wanted documents, and finds the outline of their maps: a source for each list, a rule for each field."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import tzinfo

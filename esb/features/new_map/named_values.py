@@ -1,7 +1,5 @@
 """Gives names to long paths and to the items of outer maps, and writes expressions with these names."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from typing import Final

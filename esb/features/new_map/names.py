@@ -1,7 +1,5 @@
 """The words in the names of fields. They break ties between rules that fit the values equally."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """Candidates for numbers: conversions, formats, sums, counts, positions and arithmetic."""
 
-from __future__ import annotations
-
 import operator
 import re
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The maps as a tree that has the shape of the wanted document. A path has `[]` for the items of a list."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The files that a suggestion adds to a project: the route with its maps, its lookups, contracts and tests."""
 
-from __future__ import annotations
-
 from codecs import BOM_UTF8
 from collections.abc import Callable, Iterator
 from itertools import chain, count, zip_longest

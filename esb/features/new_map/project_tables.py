@@ -1,7 +1,5 @@
 """Reads the tables in the folder `lookups` of a project, as the lookups that a map can use."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Finds the identifier of a document, by which people search for its message."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Reads a sample with the bus's codecs, and finds the options of its `read` or `write` step."""
 
-from __future__ import annotations
-
 import codecs
 import re
 from collections import Counter

@@ -1,7 +1,5 @@
 """Tells schemas from samples by their content. Pure."""
 
-from __future__ import annotations
-
 import json
 import re
 from contextlib import suppress

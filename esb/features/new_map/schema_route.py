@@ -1,8 +1,6 @@
 """Suggests a route from any mix of samples and schemas. Each required field that no wanted sample has is a gap:
 nothing is paired by its name."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from typing import Any, Final
 

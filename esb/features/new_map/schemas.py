@@ -1,7 +1,5 @@
 """Makes a contract of a published schema: its files for `contracts/`, and the part that describes the document."""
 
-from __future__ import annotations
-
 import json
 import posixpath
 import re

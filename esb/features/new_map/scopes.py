@@ -1,8 +1,6 @@
 """The values that a map can read. A case is one use of the map: a sample, or an item of a list in a sample. A column
 has the value of one expression in all cases, so a rule is tested on all items of all samples at once."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence

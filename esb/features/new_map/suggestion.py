@@ -3,8 +3,6 @@
 `matching.py` finds an outline, `map_text.py` writes it, and `trial.py` runs the text. A rule that does not give the
 wanted value there becomes a gap."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Gives a field a lookup in a table of the project, where no other rule is proven."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from decimal import Decimal
 from typing import Final

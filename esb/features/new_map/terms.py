@@ -1,7 +1,5 @@
 """A wanted field, a candidate for its rule, and the test whether the candidate gives the field's values."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cached_property, partial

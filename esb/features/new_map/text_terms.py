@@ -1,7 +1,5 @@
 """Candidate rules for texts and booleans: copies, letter case, padding, parts of a text, and joined texts or lists."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Runs written maps on the samples with the bus's planner, and finds the fields that do not get the wanted value."""
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping, Sequence

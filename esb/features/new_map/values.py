@@ -1,7 +1,5 @@
 """The single values of samples: their texts, their numbers, and how much a match of them proves."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from decimal import Decimal

@@ -6,8 +6,6 @@ calls of the admin API) and `rendering.py` (the templates). Then read `overview.
 Other features add their pages as a `PagePart`.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Gives each problem the response of the target that has caused it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final

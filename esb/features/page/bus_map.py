@@ -4,8 +4,6 @@ Each route has a band of its own, with its sources at the left and its cases at 
 shared. A route or topic that is a recipient appears again as a source, so that its lines run forwards.
 A queue that joins routes appears once, as a source, and a line leads back to it from each target that fills it."""
 
-from __future__ import annotations
-
 import math
 import re
 import textwrap

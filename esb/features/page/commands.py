@@ -1,8 +1,6 @@
 """`esb page` prints a link that opens the web page, and `esb run` shows one too. `esb top` draws the overview in a
 terminal, and `esb status --html` prints it as one file."""
 
-from __future__ import annotations
-
 import logging
 import os
 import time

@@ -2,8 +2,6 @@
 
 The patterns match only markup of the templates, because the texts of users are escaped."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Mapping

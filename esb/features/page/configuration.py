@@ -1,7 +1,5 @@
 """The pages of the configuration: the running one, its history, the plan for the files on disk, and rollback."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Mapping
 from typing import Any, Final, cast

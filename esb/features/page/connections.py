@@ -1,7 +1,5 @@
 """The list of the connections and the pools, and the page of one connection, such as that of a trading partner."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime
 from typing import Any, Final

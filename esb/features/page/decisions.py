@@ -1,7 +1,5 @@
 """The page on which a person confirms an action that ends a problem."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, NotRequired, TypedDict
 from uuid import uuid4

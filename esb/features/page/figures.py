@@ -1,7 +1,5 @@
 """The figures of routes and targets as the overview and the flow diagram show them. Pure functions."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """The page Flow. It opens with the picture of systems, which leads to the detailed diagram of routes."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Numbers, sizes and times as the page writes them. Pure functions."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from datetime import UTC, datetime, tzinfo

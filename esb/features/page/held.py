@@ -1,7 +1,5 @@
 """The list of held items, grouped by cause, and the forms that send or discard them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Literal
 

@@ -1,7 +1,5 @@
 """The page of one held item: why it failed, and the forms that correct its body."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """The actions that a page offers for some held items. `esb.admin.held.actions` decides which can work."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The held items that a page is about, from its address or its form."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, tzinfo
 from typing import Any, Final

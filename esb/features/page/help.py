@@ -1,8 +1,6 @@
 """Help: the pages and pictures of the manual, and the search in it. Pages and pictures have the paths of their files,
 so that the links between them hold."""
 
-from __future__ import annotations
-
 import asyncio
 import posixpath
 import re

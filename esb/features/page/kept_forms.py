@@ -5,8 +5,6 @@ preview, and its files and passwords stay here. Anybody can post a form without 
 names gets it, and the memory is bounded.
 """
 
-from __future__ import annotations
-
 import secrets
 from typing import Final
 

@@ -3,8 +3,6 @@
 Time is divided into rounds. In a round each endpoint is asked once for all browsers, and each page is rendered once for
 each person. A costly round lasts longer, which limits the processor time that browsers take from the bus."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Mapping

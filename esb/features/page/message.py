@@ -1,7 +1,5 @@
 """The search for messages, and the page of one: its timeline, its payloads, and the explanation of its route."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from datetime import datetime
 from typing import Final, cast

@@ -1,7 +1,5 @@
 """The notice that says what has become of items that were sent again."""
 
-from __future__ import annotations
-
 from esb.admin.held.outcome_watch import Outcomes
 from esb.admin.held.outcome_words import describe_counts, describe_halts, describe_resumed, describe_targets
 from esb.admin.messages.message_words import summarize_dropped

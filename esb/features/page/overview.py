@@ -1,7 +1,5 @@
 """The first page: problems, then all routes and targets. Each of the two lists has a page too."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import re

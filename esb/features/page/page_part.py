@@ -2,8 +2,6 @@
 
 Its folders `templates/` and `static/` are found by their names."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import cache
 from typing import TYPE_CHECKING, Literal, get_args

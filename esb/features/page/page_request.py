@@ -1,7 +1,5 @@
 """One request of a browser: its user, the endpoints that this user may call, and the responses of a page."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from types import UnionType

@@ -1,7 +1,5 @@
 """The page of a route, and the parts that it shares with that of a target: figures, problems, pause and resume."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from datetime import datetime, tzinfo

@@ -1,7 +1,5 @@
 """The page on which a person tries a message on a route. Nothing is stored or sent."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Mapping
 from typing import Any, TypedDict

@@ -1,7 +1,5 @@
 """A form as a browser has posted it: its fields, its files, and the page that it came from."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from collections.abc import Mapping

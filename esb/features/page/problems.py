@@ -1,7 +1,5 @@
 """The problems of a bus for the page, each with its cause, start, affected routes and remedy. Pure functions."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final

@@ -3,8 +3,6 @@
 A reason can quote a partner or a message, so it never causes a button: the component, the code and the commands of a
 problem do. A button only opens a page, and nothing is done before the person confirms there."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 

@@ -2,8 +2,6 @@
 
 "tables/grid.html" is `templates/grid.html` of the feature `tables`. The page's own templates have no prefix."""
 
-from __future__ import annotations
-
 import hashlib
 import shlex
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Answers the repeat of a form with the first response, so that a double click or a lost reply does nothing twice."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final

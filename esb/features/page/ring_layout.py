@@ -5,8 +5,6 @@ so it cannot cross a box. A hub is in the middle, if all other arrows find a way
 
 A point is a complex number: `real` runs to the right, and `imag` down."""
 
-from __future__ import annotations
-
 import cmath
 import math
 from collections import Counter

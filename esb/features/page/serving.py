@@ -1,7 +1,5 @@
 """Serves the pages at one admin address: their forms, their refusals, and what browsers leave here between requests."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from datetime import UTC

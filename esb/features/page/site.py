@@ -1,7 +1,5 @@
 """The pages of the core with their menu, and the addresses of all pages."""
 
-from __future__ import annotations
-
 import mimetypes
 from datetime import UTC
 from functools import partial

@@ -1,7 +1,5 @@
 """The few states that pages show for the many stored states of messages and deliveries."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """The pages of the system: nodes, stores, counters and plugins, the log, and the journal of actions."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import Final

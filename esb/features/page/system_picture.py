@@ -1,7 +1,5 @@
 """The picture of systems: a box for each system, and an arrow for the routes from one to another. Pure functions."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence

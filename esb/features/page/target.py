@@ -1,7 +1,5 @@
 """The page of one target."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from datetime import datetime

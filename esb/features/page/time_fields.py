@@ -1,7 +1,5 @@
 """Times in the fields of a form, which have no offset."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from datetime import datetime, tzinfo
 

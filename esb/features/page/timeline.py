@@ -1,7 +1,5 @@
 """The events of messages in the order of time, and the page with those of one business key."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Draws the overview for `esb top`. Pure functions; only that command imports this module, and with it rich."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The update of waiting deliveries on the page: after a change of the configuration, and before a target is resumed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Any
 

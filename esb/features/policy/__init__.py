@@ -1,7 +1,5 @@
 """The house rules in `policy.toml`: checks in CEL that a configuration must pass. Begin with `verdict.py`."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from esb.hooks import hook

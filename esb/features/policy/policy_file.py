@@ -1,7 +1,5 @@
 """Reads `policy.toml`: rules, and waivers that end."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 from datetime import date

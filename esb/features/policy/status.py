@@ -1,7 +1,5 @@
 """The rules that the running configuration breaks, as problems of the status."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import Final

@@ -1,7 +1,5 @@
 """Checks a configuration against `policy.toml`. A rule that cannot be evaluated counts as broken."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import date, datetime, timedelta
 from typing import Any, Final, NamedTuple

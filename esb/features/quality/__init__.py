@@ -4,8 +4,6 @@
 `sender_digests.py` reports rejected messages to their senders. `commands.py` has `esb quality`.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING

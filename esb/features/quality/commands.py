@@ -1,7 +1,5 @@
 """`esb quality`: shows the data quality of each route."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Counts the messages that leave no row in the store: duplicates and refused ones."""
 
-from __future__ import annotations
-
 from collections import Counter
 from functools import partial
 

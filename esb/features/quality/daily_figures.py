@@ -1,8 +1,6 @@
 """The data quality of each route and source by day: the counts of received, refused, quarantined and repaired
 messages."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections import Counter
 from collections.abc import Mapping, Sequence

@@ -1,8 +1,6 @@
 """Finds new kinds of values and unusual volumes in the newest messages of each route. It reads from the store, beside
 the processing of messages."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Callable, Mapping, Sequence

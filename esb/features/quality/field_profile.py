@@ -1,8 +1,6 @@
 """The usual fields of a route's messages, and the deviations from them. Stores names, types and keyed hashes, no
 payload."""
 
-from __future__ import annotations
-
 import hmac
 import re
 import sqlite3

@@ -1,7 +1,5 @@
 """Sends each sender a summary of its rejected messages once per period, through the route of `[defaults] digests`."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import Callable, Sequence

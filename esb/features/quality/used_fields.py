@@ -1,8 +1,6 @@
 """Finds out whether a step, a contract or a target uses a field of a route's messages. Fields are compared by their
 names, and in doubt a field counts as used."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress

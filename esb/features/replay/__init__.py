@@ -4,8 +4,6 @@ Begin with `job.py`, then `records.py` and `handlers.py`. `send_again.py` repeat
 deliveries with outdated content, and the package `again` implements `--process-again`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """The pages of "Process again": the preview, its confirmation, and the downloads."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Decides whether a change of the configuration must halt a running replay."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Mapping
 

@@ -1,7 +1,5 @@
 """`esb replays`: shows the progress of replays, and stops one."""
 
-from __future__ import annotations
-
 import secrets
 import time
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The defaults of a replay, and the deliveries that can be sent again. The bus, the page and commands share them."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Mapping

@@ -1,8 +1,6 @@
 """Handlers for replays at a rate: the dry run, the start, the progress and the stop. Each worker and node replays the
 items of its own store, at its share of the rate."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Mapping, Sequence

@@ -1,8 +1,6 @@
 """Runs one replay in the bus: one item first, then twice as many in each step, up to the rate. Each step waits for the
 outcomes of the one before."""
 
-from __future__ import annotations
-
 import logging
 import math
 import sqlite3

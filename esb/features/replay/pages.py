@@ -1,7 +1,5 @@
 """The pages of a replay: "Try again", the repeat of a delivery that a target has lost, and the progress."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Mapping
 from typing import Any, Final

@@ -1,8 +1,6 @@
 """Plans the deliveries of a replay again in the command, shows the result, and lets the bus send it at a growing
 rate."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import os

@@ -4,8 +4,6 @@ A step and its count are one commit, and an item is sent only in the state in wh
 of the bus nor a second replay of the same items sends one twice.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable, Collection, Mapping
 from typing import Any, Final, Literal

@@ -1,7 +1,5 @@
 """Waits for the outcomes of each step of a replay, and decides whether the replay goes on."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Mapping, Sequence
 from typing import Final

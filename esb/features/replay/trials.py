@@ -1,7 +1,5 @@
 """Selects the items of a replay, filters their trials, and says what is sent and what is left out."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence

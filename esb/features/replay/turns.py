@@ -4,8 +4,6 @@ Messages from before their route had an order are in all stores. So each store l
 while another store lists an older one with the same key. The guard would otherwise leave that one out, or miss it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import sqlite3

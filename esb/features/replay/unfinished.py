@@ -3,8 +3,6 @@
 A record has only the position of a business key in its message, because the value may be hidden, or be erased later.
 """
 
-from __future__ import annotations
-
 import math
 import shlex
 import sqlite3

@@ -1,8 +1,6 @@
 """`held replay`, `messages replay` and `waiting replay`. Each command of these groups imports this module, so the
 planning in `planned_commands.py` is imported late."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Mapping
 from pathlib import Path

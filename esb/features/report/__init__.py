@@ -3,8 +3,6 @@
 `period_figures.py` reads the figures from a store, `endpoints.py` serves them, and `commands.py` prints `esb report`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """The default period of a report and the buckets of its delays, for the bus and for the command."""
 
-from __future__ import annotations
-
 from typing import Final
 
 DELAY_BOUNDS_S: Final = (0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2, 5, 10, 30, 60, 300, 900, 3600, 21_600, 86_400)

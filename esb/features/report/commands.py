@@ -1,7 +1,5 @@
 """`esb report`: summarizes the traffic and the failures of a period."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
 from itertools import accumulate

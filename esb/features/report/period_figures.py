@@ -1,8 +1,6 @@
 """The figures of the messages that were accepted from one hour on, without probe messages. Counts come from the
 accounting, which outlives the messages; causes, times and cases come from the rows that are still there."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence

@@ -4,8 +4,6 @@ Begin with `comparison.py`. `queries.py` stores the responses and counts the dif
 compare`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """`esb compare`: shows where the responses of a new target differ from the responses of the old one."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Compares the answers of an old target with the answers of its replacement, which gets a copy of each delivery."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import re

@@ -4,8 +4,6 @@ at an `any_of`)."""
 from collections.abc import Iterable
 from functools import partial
 from itertools import groupby
-
-# No postponed annotations: a TypedDict would not see `Required` and `NotRequired` in them.
 from typing import Final, TypedDict
 
 from esb.admin.access.redactor import Redactor, masking_redactor

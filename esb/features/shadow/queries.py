@@ -1,8 +1,6 @@
 """Responses of an old and a new target to the same message: kept until both are there, then counted by their
 difference."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterable, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Warns before the routes fill `retain.space`. Begin with `forecast.py`."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from esb.hooks import hook

@@ -1,7 +1,5 @@
 """Estimates the space that each route needs for its retention times, from its messages of the last week."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Mapping, Sequence
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Lookups whose rows come from a database. Begin with `lookup_refresh.py`, which reads them on their schedule."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """`esb lookups`: reads lookups from their databases."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from pathlib import Path

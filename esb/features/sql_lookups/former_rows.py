@@ -1,7 +1,5 @@
 """Deletes the saved rows of queries that the configuration no longer has. They may contain personal data."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from contextlib import suppress

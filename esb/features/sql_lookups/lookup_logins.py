@@ -1,7 +1,5 @@
 """Lets each lookup share the login to its database with the sources and targets that have the same login."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import ExitStack, asynccontextmanager, contextmanager
 

@@ -1,7 +1,5 @@
 """Runs the query of a SQL lookup, and saves its rows."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -5,8 +5,6 @@ Begin with `requests.py` and `responses.py`, then `table.py` and `draft.py`. A c
 `open_edits.py` protects it against a deployment.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager
 from functools import partial

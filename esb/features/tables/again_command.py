@@ -1,7 +1,5 @@
 """`esb tables replay --delivered`: processes the messages again that a change of a table affects, as the page does."""
 
-from __future__ import annotations
-
 import secrets
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final

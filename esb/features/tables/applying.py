@@ -1,7 +1,5 @@
 """Endpoints that take a draft to its end: apply, approve, reject and discard."""
 
-from __future__ import annotations
-
 import asyncio
 from random import uniform
 

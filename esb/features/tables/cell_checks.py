@@ -1,7 +1,5 @@
 """Describes the columns of a table, and checks its cells in an editor's words. The review also runs the loader."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import islice

@@ -3,8 +3,6 @@
 The rename of the file decides: the store has the change as pending before it, and as done once it runs. `recover`
 completes a pending change whose file was written, and drops any other."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import fcntl

@@ -3,8 +3,6 @@
 Commands that only ask the bus use this module, so it loads no response type.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:

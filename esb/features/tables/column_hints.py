@@ -1,7 +1,5 @@
 """The hint above a column with conditions. Its examples fit the values that the column already has."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

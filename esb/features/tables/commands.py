@@ -1,7 +1,5 @@
 """`esb tables`: shows and changes the tables of a running bus, as the page does."""
 
-from __future__ import annotations
-
 import base64
 import shlex
 import sys

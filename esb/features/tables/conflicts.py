@@ -1,7 +1,5 @@
 """Finds the other changes of a draft's table: applied ones, those of its file, and other drafts."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Sequence
 from typing import Final

@@ -1,8 +1,6 @@
 """Endpoints that decide about a deployed file which lacks edits. A decision is a change like any other: it needs the
 same rights and approval, and reaches all workers and nodes."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from typing import cast

@@ -1,7 +1,5 @@
 """Processes the messages again that a change of a table affects."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial

@@ -1,7 +1,5 @@
 """Notices a deployed file that lacks edits of its table, for the table's history and the status."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import shlex

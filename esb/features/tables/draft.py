@@ -1,7 +1,5 @@
 """The draft of a table, and how it is saved in the store."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from functools import cached_property

@@ -3,8 +3,6 @@
 They also show the draft's review, and apply, approve, reject, merge or discard it.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Mapping
 from functools import partial

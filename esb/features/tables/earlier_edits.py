@@ -1,7 +1,5 @@
 """Finds the edits of a table that only its history has, as after an upgrade from 0.7.0."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import suppress

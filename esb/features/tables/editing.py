@@ -1,7 +1,5 @@
 """Endpoints that make and change drafts. Every change ends the draft's submission and approval."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from base64 import b64decode

@@ -1,7 +1,5 @@
 """Endpoints for tables. The lowest role may call them, because the handlers check the rights for each table."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from esb.admin.endpoints.endpoint import NO_PREVIEW, Endpoint

@@ -1,7 +1,5 @@
 """Brings the changes of tables to all workers and nodes. Each applies them itself, and keeps the same history."""
 
-from __future__ import annotations
-
 from base64 import b64decode, b64encode
 from collections.abc import Mapping, Sequence
 from functools import partial

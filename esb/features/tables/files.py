@@ -3,8 +3,6 @@
 Writing new rows leaves the rest of the file as it is, so that version control shows a small difference.
 """
 
-from __future__ import annotations
-
 import codecs
 import io
 from collections import defaultdict, deque

@@ -1,7 +1,5 @@
 """Finds the held items of this store that lack a row, or that a change of a table alters."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The SQL for the history of changes of tables, and for the counts of how often each row was used."""
 
-from __future__ import annotations
-
 import sqlite3
 import zlib
 from collections.abc import Iterator, Mapping, Sequence

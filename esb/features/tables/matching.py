@@ -1,7 +1,5 @@
 """Answers "Which row wins?": gives typed values to the code with which the bus chooses rows, and words its choice."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress

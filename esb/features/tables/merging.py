@@ -1,7 +1,5 @@
 """Merges two versions of a table's rows, so that both sides' edits are kept or a clash is reported. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cache
 from itertools import islice

@@ -1,7 +1,5 @@
 """Converts the numbers of an upload from its author's decimal mark to the table's decimal mark. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Sequence
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Reads the earlier versions of a table that the store still has."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import Final

@@ -3,8 +3,6 @@
 They are in the data folder, because the loader needs them before the store is open, and all workers share them.
 The store has a copy for backups."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path

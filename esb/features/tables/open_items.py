@@ -1,7 +1,5 @@
 """Counts the waiting and held items of all workers and nodes, because an edit of a table changes the rows of all."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Final, TypedDict
 

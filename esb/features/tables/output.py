@@ -1,7 +1,5 @@
 """Prints tables, drafts and their reviews for `esb tables`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 

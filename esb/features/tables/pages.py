@@ -1,7 +1,5 @@
 """The pages that show tables: the list, the rows of one, its downloads, its history, and the messages of a change."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Sequence

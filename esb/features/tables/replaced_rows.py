@@ -1,7 +1,5 @@
 """Finds in the history of a table since when the rows that a change replaced were in force."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from itertools import dropwhile
 from typing import TYPE_CHECKING, cast

@@ -1,6 +1,5 @@
 """The requests for tables. A table is named by its file, `plants.csv`; the cases in a route's text by `route.NAME`."""
 
-# No postponed annotations: a TypedDict would not see `Required` and `NotRequired` in them.
 from typing import Literal, NotRequired, Required, TypedDict
 
 from esb.admin.request_types import ActingUser, Base64, Count, Flag, Limited, Seeing, Withholding

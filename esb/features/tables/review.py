@@ -1,7 +1,5 @@
 """The review of a draft: its changed cells, errors and conflicts, and its effect on the last messages."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Sequence
 from functools import partial

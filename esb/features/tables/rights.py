@@ -1,7 +1,5 @@
 """The rights to read, edit and approve a table."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from esb.admin.control_bus import ControlBus

@@ -1,7 +1,5 @@
 """The edits of a request, and how they change the rows of a draft. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import Final

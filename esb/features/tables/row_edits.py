@@ -1,7 +1,5 @@
 """Records the edits of single rows, and repeats them on another version of their table. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from operator import eq
 from typing import Any, Literal, TypeVar

@@ -1,7 +1,5 @@
 """Tells which rows of two versions of a table are the same. A file has no IDs, so cells and places decide. Pure."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Merges the orders that two sides have given to the rows of a table. Pure."""
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from collections.abc import Collection, Iterator, Sequence
 from itertools import chain, product

@@ -1,7 +1,5 @@
 """Saves how often the rows of tables were used."""
 
-from __future__ import annotations
-
 from collections import Counter
 from functools import partial
 from typing import Final

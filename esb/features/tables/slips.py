@@ -1,7 +1,5 @@
 """Finds the changed cells of a draft that its author has probably not meant. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

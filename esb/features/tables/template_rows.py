@@ -1,7 +1,5 @@
 """Guards and describes an edit of a table whose rows fill templates."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 

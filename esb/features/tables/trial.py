@@ -1,7 +1,5 @@
 """Plans stored messages with the running table, and with another version of it."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import tempfile

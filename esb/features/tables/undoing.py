@@ -1,7 +1,5 @@
 """Builds the rows of a draft that takes back a change of a table, or a part of it. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """The regular work for tables: interrupted changes, changes of other members, and drafts whose time has come."""
 
-from __future__ import annotations
-
 import logging
 from contextlib import suppress
 from itertools import count

@@ -1,7 +1,5 @@
 """Reads an upload that replaces the rows of a table, as its author meant it. Errors are sentences for the editor."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Endpoints that show tables: the list, rows with their use, downloads and the history."""
 
-from __future__ import annotations
-
 import asyncio
 from base64 import b64encode
 from collections.abc import Sequence

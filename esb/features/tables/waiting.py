@@ -1,7 +1,5 @@
 """The drafts of tables that wait for an approval, for the status and so for alerts."""
 
-from __future__ import annotations
-
 from urllib.parse import quote
 
 from esb.admin.control_bus import ControlBus

@@ -3,8 +3,6 @@
 `spans.py` says which spans a message gets, and `otlp_tracer.py` sends them.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager

@@ -1,8 +1,6 @@
 """Sends spans to an OpenTelemetry receiver by OTLP over HTTP. Only a bus with `[bus.tracing]` imports this module; it
 needs the extra `otel`."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -2,8 +2,6 @@
 
 Trace contexts are W3C headers, so that they are stored with a message, and reach other nodes and the target with it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager

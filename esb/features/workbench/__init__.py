@@ -4,8 +4,6 @@
 `trial/` computes the results and errors, and `static/workbench-paths.js` builds the path that a click inserts.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """`esb workbench` serves the workbench for the files of a folder, without a bus."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from contextlib import suppress

@@ -1,8 +1,6 @@
 """The work on the files of one configuration, with or without a bus: opens a route, has its text tried, and prepares a
 change. No text of the editor is loaded in this process before it is saved."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The endpoints of the workbench in a running bus. They need the role that edits the configuration."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from typing import Final

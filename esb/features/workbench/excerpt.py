@@ -2,8 +2,6 @@
 
 All other text of a file stays as it is, and so do the comments, which belong to the section below them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """The workbench without a bus: a site on the loopback whose saving writes the files."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping

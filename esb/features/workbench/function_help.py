@@ -1,7 +1,5 @@
 """The functions of expressions with a line of help each, from the tables of the manual."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from functools import cache

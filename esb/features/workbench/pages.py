@@ -1,7 +1,5 @@
 """The page of the workbench, and the samples that it takes from stored messages."""
 
-from __future__ import annotations
-
 import base64
 from typing import Final
 

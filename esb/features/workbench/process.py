@@ -1,7 +1,5 @@
 """The process in which texts are tried. A slow expression or a large sample must not hold up the bus."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from contextlib import suppress

@@ -1,8 +1,6 @@
 """The values that a trial has in place of hidden ones. `***` alone is no address, type or condition, so a stand-in
 keeps the form of its value. The real value is taken only where the files on disk do not load without it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path

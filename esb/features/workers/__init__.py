@@ -4,8 +4,6 @@
 each to the others. `ownership.py` decides which worker must get a message, and `spreading.py` hands it over.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Backup and restore of the stores of all workers of one bus, copied as of one moment."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import shutil

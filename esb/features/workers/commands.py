@@ -1,7 +1,5 @@
 """The parts of `esb run`, `esb backup`, `esb restore` and `esb doctor` that deal with several workers."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import sqlite3

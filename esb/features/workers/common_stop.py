@@ -4,8 +4,6 @@ A source that stops still forwards the messages that it has received. If their o
 back, and they might be held as possible duplicates at the next start.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import Final

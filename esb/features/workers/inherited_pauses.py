@@ -1,7 +1,5 @@
 """Gives a new worker the pauses that operators or a restore have set before it existed."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator

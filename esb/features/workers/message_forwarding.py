@@ -1,7 +1,5 @@
 """Serializes messages and forwards them to the worker of the same machine that must accept them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress

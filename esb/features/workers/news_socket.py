@@ -4,8 +4,6 @@ stores.
 It implements `ControlChannel` for heartbeats; requests use the admin sockets.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Awaitable, Callable

@@ -1,8 +1,6 @@
 """Decides which worker of one machine must get a message, so that messages which depend on each other meet in one
 store."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

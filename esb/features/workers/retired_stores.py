@@ -1,7 +1,5 @@
 """Inspects the stores of a run without workers or with more of them, and moves the empty ones aside."""
 
-from __future__ import annotations
-
 import logging
 import sqlite3
 from contextlib import closing, suppress

@@ -1,7 +1,5 @@
 """Requests and replies between the workers of one machine, over a local socket that stays open."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import logging

@@ -1,7 +1,5 @@
 """The `limit` and the `concurrency` of a target, shared by all workers of one machine."""
 
-from __future__ import annotations
-
 import asyncio
 import fcntl
 import hashlib

@@ -1,7 +1,5 @@
 """Spreads the messages of a source over the workers that own them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Sequence

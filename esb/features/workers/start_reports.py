@@ -2,8 +2,6 @@
 
 The supervisor is the service manager of its workers: each reports to a socket of its own, by the same protocol."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

@@ -1,7 +1,5 @@
 """Decides before the workers start which stores run, and which routes each of them has."""
 
-from __future__ import annotations
-
 import logging
 import sqlite3
 from itertools import chain

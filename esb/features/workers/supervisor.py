@@ -1,8 +1,6 @@
 """The supervisor of `esb run --workers N`: starts the workers, restarts them when they die, and serves their merged
 admin API."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -1,7 +1,5 @@
 """Makes a bus one worker of several."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping

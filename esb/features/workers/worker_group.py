@@ -1,8 +1,6 @@
 """The workers of one machine as seen by one of them: requests to the others, and leases for sources that one worker
 runs."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence

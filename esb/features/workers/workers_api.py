@@ -1,7 +1,5 @@
 """The admin API of several workers on one machine: each request goes to all of them, and their responses are merged."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

@@ -1,7 +1,5 @@
 """The envelope of a batch: a JSON or XML document in which `...` stands for the bodies. Pure."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

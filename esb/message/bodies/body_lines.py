@@ -1,7 +1,5 @@
 """Prepares bodies as lines, by their format: for a file with `append`, and for a batch with `as = "lines"`."""
 
-from __future__ import annotations
-
 import codecs
 from contextlib import suppress
 from typing import ClassVar, Final

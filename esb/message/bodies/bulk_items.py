@@ -1,7 +1,5 @@
 """The items of the API `_bulk` of OpenSearch and Elasticsearch, in the request and in the response. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final, Literal
 

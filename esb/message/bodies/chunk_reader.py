@@ -1,7 +1,5 @@
 """A stream of chunks as a readable file, for codecs whose library needs one. One chunk is in memory at a time."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Iterable, Iterator
 from typing import Any

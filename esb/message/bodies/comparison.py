@@ -4,8 +4,6 @@ Types, values and the order of lists, of XML elements and of CSV columns count. 
 does the spelling: white space between values, line ends, a byte order mark, the encoding of the wanted document, and
 the prefixes of XML."""
 
-from __future__ import annotations
-
 import codecs
 import difflib
 import re

@@ -1,7 +1,5 @@
 """Unpacks gzip and deflate, for requests, responses and files alike."""
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Iterable, Iterator
 from typing import Final

@@ -1,7 +1,5 @@
 """Interprets a Content-Type and its charset, for requests, responses and queues alike. Pure functions."""
 
-from __future__ import annotations
-
 import codecs
 import re
 from collections.abc import Callable, Iterable, Iterator

@@ -1,7 +1,5 @@
 """The differences between two bodies as short lines of text. Pure."""
 
-from __future__ import annotations
-
 import difflib
 import re
 from collections.abc import Callable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Decodes text in its declared encoding, and refuses bytes that this encoding would turn into wrong text."""
 
-from __future__ import annotations
-
 import codecs
 import re
 from collections.abc import Iterable, Iterator, Sequence

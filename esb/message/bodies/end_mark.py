@@ -1,7 +1,5 @@
 """Removes the Ctrl-Z with which programs of DOS times end a text."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Joins the lines of several bodies to one file or batch, so that CSV stays one table."""
 
-from __future__ import annotations
-
 import codecs
 from typing import ClassVar, Final
 

@@ -1,7 +1,5 @@
 """Carries the layout of a body from its message to a target that joins bodies, among the values of the delivery."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

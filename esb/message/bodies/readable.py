@@ -1,7 +1,5 @@
 """Lays out a body for a person. Pure."""
 
-from __future__ import annotations
-
 import re
 
 import msgspec

@@ -4,8 +4,6 @@ A tree can be far smaller in memory than in writing: its rows share their names,
 row. So its size is estimated before it is written, and the written bytes are checked again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from itertools import chain
 from typing import Any, Final, Literal

@@ -1,7 +1,5 @@
 """Opens a ZIP archive with the encoding that its names have."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """The rule by which a column is found in any letter case. Readers apply it once, to the header."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Sequence
 

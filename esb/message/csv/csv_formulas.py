@@ -5,8 +5,6 @@ would change (`00123`, 12 digits or more) are written as `="00123"`, which the r
 text of a record is not parsed strictly, because its quotes can be wrong.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final

@@ -6,8 +6,6 @@ the header and the rows themselves: the codec streams a message and refuses sing
 several problems of a file at once, each at its cell.
 """
 
-from __future__ import annotations
-
 import codecs
 import csv
 import io

@@ -1,7 +1,5 @@
 """Finds the end of a CSV record whose quotes are wrong."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Literal
 

@@ -1,7 +1,5 @@
 """Rows of single values, which a target can get as they were planned, without reading their JSON again."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from decimal import Decimal

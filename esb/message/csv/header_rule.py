@@ -1,7 +1,5 @@
 """The rule by which all readers of rows find a header: for messages, stored parts, tables, workbooks and samples."""
 
-from __future__ import annotations
-
 import csv
 import io
 import re

@@ -1,8 +1,6 @@
 """The bodies of many rows of a split in one body. The joined body stays readable, and its layout gives back the exact
 bytes of each row. Pure functions."""
 
-from __future__ import annotations
-
 import re
 import zlib
 from base64 import b64decode, b64encode

@@ -1,7 +1,5 @@
 """Puts the rows of one CSV text under the header of another. Each cell keeps its quotes and escapes. Pure functions."""
 
-from __future__ import annotations
-
 import csv
 import io
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """The rules for a header that has been found: its nameless and doubled columns, and a second header below it."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Sequence
 from itertools import count

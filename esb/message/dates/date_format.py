@@ -1,7 +1,5 @@
 """The parts of a date format."""
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, datetime, tzinfo
 from typing import Final

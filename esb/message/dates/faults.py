@@ -1,7 +1,5 @@
 """Finds the mistakes in a date format, and the format that was probably meant."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Final, NamedTuple

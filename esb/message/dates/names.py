@@ -1,7 +1,5 @@
 """The names of months and weekdays, by language."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from functools import cache

@@ -1,7 +1,5 @@
 """Writes a day or a time by a date format."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import UTC, date, datetime, timedelta, tzinfo
 from operator import attrgetter

@@ -1,7 +1,5 @@
 """Hides the constants that a condition compares with a hidden field, as in `body.token != "abc"`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Final

@@ -1,7 +1,5 @@
 """The encodings in which a value can appear in a body or a text: charsets, gzip, escapes and Base64. Pure."""
 
-from __future__ import annotations
-
 import binascii
 import codecs
 import html

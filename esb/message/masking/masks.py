@@ -1,7 +1,5 @@
 """Hides values in texts, trees, headers and URLs: in their fields, and wherever a text repeats them."""
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

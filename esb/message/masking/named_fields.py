@@ -1,7 +1,5 @@
 """Replaces the values of fields that are in a text with their names: JSON, XML, CSV, YAML, forms and prose. Pure."""
 
-from __future__ import annotations
-
 import csv
 import html
 import io

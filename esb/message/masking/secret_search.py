@@ -1,8 +1,6 @@
 """Replaces secrets in texts and bytes, however they are escaped. Capitals count, because the result may go on as data.
 Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from functools import lru_cache

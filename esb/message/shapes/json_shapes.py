@@ -1,7 +1,5 @@
 """Reads shapes from JSON Schema. Field lists, Avro, Protobuf and OpenAPI are converted to JSON Schema before."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import cache
 from math import inf

@@ -1,7 +1,5 @@
 """One type of a schema with its fields, and the combinations of types. Any thread may use them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cache, partial
 from typing import Any, Final, Literal

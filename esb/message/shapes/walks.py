@@ -1,7 +1,5 @@
 """Lists and searches the fields of a shape, with an effort that does not grow with its number of paths."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Collection, Iterable, Iterator
 from typing import Final

@@ -1,7 +1,5 @@
 """Reads shapes from XML Schemas."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from functools import cache, cached_property, partial

@@ -1,7 +1,5 @@
 """Distinguishes a list that is absent, which counts as empty, from one that has another name."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from difflib import SequenceMatcher
 from functools import lru_cache

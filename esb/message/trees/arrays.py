@@ -1,7 +1,5 @@
 """The option `arrays` of a read, which makes a field a list in each format, whether it has no, one or many items."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, Final
 

@@ -3,8 +3,6 @@
 The decision needs such evidence, because the same document is an outage of one partner and the usual answer of another.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping, Sequence
 from itertools import islice, starmap

@@ -3,8 +3,6 @@
 They need no earlier document of the partner, so they also judge its first one.
 """
 
-from __future__ import annotations
-
 import re
 from codecs import BOM_UTF8
 from collections.abc import Callable, Mapping, Sequence

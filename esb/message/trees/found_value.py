@@ -1,7 +1,5 @@
 """A value that a line of a field list applies to, and a finding about it that an acknowledgement can put into codes."""
 
-from __future__ import annotations
-
 from typing import Any, Literal, NamedTuple
 
 from esb.errors import Problem

@@ -1,7 +1,5 @@
 """Scopes: the variables of an expression over a body, or over one item of a list."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import UTC, tzinfo
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Follows a JSON pointer in the fragment of an address (RFC 6901)."""
 
-from __future__ import annotations
-
 from typing import Any
 from urllib.parse import unquote
 

@@ -1,7 +1,5 @@
 """Finds the field that a path was meant to remove or protect, in another place or spelling. Pure functions."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """The rules for a name that a message lacks while it has that name in another letter case or spelling."""
 
-from __future__ import annotations
-
 from itertools import islice
 from typing import Any, Final
 

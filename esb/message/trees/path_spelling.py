@@ -3,8 +3,6 @@
 A field of JSON or a column may have any name, so most of these spellings are only unlikely. XML limits its names.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Final, Literal

@@ -1,8 +1,6 @@
 """Fields by number, as in `body.PID.5.1`. In HL7 a field may come with or without components and repetitions, and its
 number must mean the same in each case."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Checks and converts the plain trees (dicts, lists, scalars) that message bodies consist of."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Callable, Mapping, Sequence
 from decimal import Decimal

@@ -1,8 +1,6 @@
 """Sets and removes values along the steps of a path. A value that is no list counts as a list of one, and only the
 maps and lists on the way are copied."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -4,8 +4,6 @@ A message names its format by a text, also in the store, and a step of any plugi
 looked up by the name, as Python looks up its codecs. `load_plugins` declares them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from decimal import Decimal
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Gives the values of a tree the types that a read step declares, by `types` and by `shape`, and its lists."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cache, cached_property

@@ -1,7 +1,5 @@
 """Converts times between the zone of the bus and that of a database."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from contextlib import suppress

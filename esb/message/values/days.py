@@ -1,7 +1,5 @@
 """Days and times in the spellings that formats give them, and the day of a time in a time zone."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from datetime import UTC, date, datetime, tzinfo

@@ -3,8 +3,6 @@
 The table stays in use, because it may be a nightly export. Only a message that reads or sends such a cell is held.
 """
 
-from __future__ import annotations
-
 from typing import Any, ClassVar, Final, TypeVar
 
 from esb.message.guesses import note_guess

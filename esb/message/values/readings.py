@@ -1,8 +1,6 @@
 """Reads a value as a number, a day, a time of day or a boolean where it has a single reading, and knows the texts that
 only resemble one. `value_equality.py` and `value_order.py` compare by these readings. Pure."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from datetime import date, datetime, time

@@ -1,7 +1,5 @@
 """Numbers and times as text: every digit without an exponent, times by RFC 3339."""
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Finds the key of a table for a value whose type has removed its spelling: the row `0100` for the number 100."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Container, Mapping
 from decimal import Decimal

@@ -13,8 +13,6 @@ Test for a text with `isinstance(value, str)`; `type(value) is str` suits only a
 plain texts. msgspec and some drivers refuse subclasses: give them `plain_text(value)` or `plain_tree(tree)`.
 """
 
-from __future__ import annotations
-
 import re
 from operator import is_
 from typing import Any, ClassVar, Final

@@ -1,7 +1,5 @@
 """The time zone of a bus without `[bus] time_zone`, and the rule that this zone never changes a day."""
 
-from __future__ import annotations
-
 from datetime import date, datetime, timedelta, tzinfo
 from functools import lru_cache
 from typing import Any, Final

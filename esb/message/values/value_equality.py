@@ -1,7 +1,5 @@
 """Whether two single values are equal by their readings: for `==`, `in`, cases, selectors and decision tables. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from contextlib import suppress

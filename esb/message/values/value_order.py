@@ -1,7 +1,5 @@
 """The order of values by their readings: for `<`, sorting, `min`, `max` and the ranges of decision tables. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from contextlib import suppress

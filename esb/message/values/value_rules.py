@@ -1,7 +1,5 @@
 """The rules that make a value independent of its spelling: "no value", numbers in texts, and keys."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The rules that all writers share for texts with a type."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 from decimal import Decimal

@@ -3,8 +3,6 @@
 Elements are recognised by their keys, not by a class: a tree is stored as JSON between the stages of a route.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from esb.errors import EncodeError, with_hint

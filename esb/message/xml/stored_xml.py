@@ -3,8 +3,6 @@
 The losses that a plain copy would have are stored with the tree, in place of its documents.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator

@@ -1,7 +1,5 @@
 """Reads XML for a comparison, and indents it. The codec's tree is not enough for that, because it has no namespaces."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from typing import Any, Final

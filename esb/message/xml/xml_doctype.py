@@ -3,8 +3,6 @@
 Without a DOCTYPE a parser has nothing to fetch, and an undeclared entity is an error. With one, it drops the entity.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,7 +1,5 @@
 """An XML document that was read or written for a message, and the names that a written one has copied."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Iterator, Sequence
 from itertools import chain

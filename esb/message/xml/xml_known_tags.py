@@ -6,8 +6,6 @@ place, with a document of only these tags. After that, each run of tags takes on
 depends on the whole document; a mark stands for it until the end.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Sequence
 from itertools import count

@@ -1,7 +1,5 @@
 """Finds the namespaces and the order of elements that an XML document has lost in copying parts of another. Pure."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import chain, groupby

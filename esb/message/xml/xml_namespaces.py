@@ -4,8 +4,6 @@ A tree has only local names, so a writer leaves an element in the namespace arou
 such names change: any other namespace was chosen by somebody, and is left to a check.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping, Sequence
 from itertools import count

@@ -1,7 +1,5 @@
 """Puts the elements of an XML document into the order and the namespaces of its XML Schema."""
 
-from __future__ import annotations
-
 import re
 from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Iterable, Sequence

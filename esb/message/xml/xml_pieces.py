@@ -1,7 +1,5 @@
 """Cuts an XML document in UTF-8 into its tags and the texts between them."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -4,8 +4,6 @@ The bytes of the elements are moved, so that all else stays as it is written. Mo
 declarations of prefixes that values such as `xsi:type` need.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Makes it safe to compile XML Schemas while other threads use lxml."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import cache

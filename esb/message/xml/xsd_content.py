@@ -1,7 +1,5 @@
 """Reads from XML Schemas which children each element has. Names are tags of lxml: `{namespace}name`."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property

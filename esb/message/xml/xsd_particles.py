@@ -1,7 +1,5 @@
 """The order in which an XML Schema allows the children of one element. Pure functions."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from math import ceil, inf

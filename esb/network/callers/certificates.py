@@ -1,7 +1,5 @@
 """Finds the caller of a client certificate, which the TLS handshake has verified."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Any, Final

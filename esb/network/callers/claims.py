@@ -1,7 +1,5 @@
 """The rules for the claims of a token, which are the same for a JWT and for the response of an introspection."""
 
-from __future__ import annotations
-
 import hashlib
 import math
 from base64 import urlsafe_b64encode

@@ -1,7 +1,5 @@
 """Admits the callers of sources. Each refused login is logged and counted, and slows down its client."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import Counter

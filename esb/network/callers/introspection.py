@@ -1,7 +1,5 @@
 """Asks the provider of a token whether it is active (OAuth 2 introspection, RFC 7662)."""
 
-from __future__ import annotations
-
 import asyncio
 from base64 import b64encode
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Verifies signed tokens (JWT, RFC 7519) with the published keys of their provider."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import warnings

@@ -1,7 +1,5 @@
 """The requests of a login to a directory. All calls block. It needs the extra ldap."""
 
-from __future__ import annotations
-
 import re
 import ssl
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Checks user and password of HTTP Basic (RFC 7617)."""
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import unicodedata

@@ -1,7 +1,5 @@
 """Runs the check of callers that a plugin offers through `esb_authenticators`."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass

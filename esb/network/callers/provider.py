@@ -1,7 +1,5 @@
 """Requests to an identity provider."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Iterable, Mapping

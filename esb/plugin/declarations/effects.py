@@ -1,7 +1,5 @@
 """The declared effect of a step. Lint and planning know a step only by this declaration, never by its name."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final, Literal
 

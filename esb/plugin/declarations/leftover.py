@@ -1,7 +1,5 @@
 """The declaration of state at another system that outlives a source or target."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 

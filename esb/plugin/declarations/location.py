@@ -1,7 +1,5 @@
 """The declaration of where a source reads, or a target writes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec import Struct

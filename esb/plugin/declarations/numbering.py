@@ -1,7 +1,5 @@
 """The interface of a format whose documents have control numbers and are acknowledged by the partner."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from msgspec import Struct

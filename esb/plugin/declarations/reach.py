@@ -1,7 +1,5 @@
 """The declaration of what a component's options name on this machine."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Final

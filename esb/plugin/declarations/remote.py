@@ -1,7 +1,5 @@
 """The declaration of a system that a component connects to."""
 
-from __future__ import annotations
-
 from typing import Final, Literal
 from urllib.parse import urlsplit
 

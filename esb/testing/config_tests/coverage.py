@@ -1,7 +1,5 @@
 """Test coverage of a configuration: which cases, steps, errors and fields its tests exercise."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 

@@ -1,8 +1,6 @@
 """Simulates a crash of a bus in memory: the files on disk are copied at a chosen point, and a new bus opens the
 copy."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Generates tests for the faults that a route can meet, from one good message: `esb test --generate`."""
 
-from __future__ import annotations
-
 import copy
 import time
 from collections.abc import Iterator, Mapping, Sequence

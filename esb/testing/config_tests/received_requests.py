@@ -1,7 +1,5 @@
 """The request that a target would have built of a delivery that its double has received."""
 
-from __future__ import annotations
-
 from esb.engine.routing.request_builders import RequestBuilders
 from esb.errors import EsbError, describe
 from esb.message.built_request import BuiltRequest

@@ -1,7 +1,5 @@
 """Plans the variants of a route's samples, and finds one for each cause of a refusal."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from functools import partial

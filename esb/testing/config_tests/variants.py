@@ -1,7 +1,5 @@
 """Varies a document as its shape allows. Each variant has one change, in all items of the lists above it. Pure."""
 
-from __future__ import annotations
-
 import copy
 import re
 from collections.abc import Callable, Iterator, Sequence

@@ -2,8 +2,6 @@
 
 Their content becomes a part of `expect`, which is sent as JSON. So a running bus reads no file that a request names."""
 
-from __future__ import annotations
-
 import base64
 import os
 from collections.abc import Mapping

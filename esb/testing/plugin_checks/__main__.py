@@ -1,7 +1,5 @@
 """The process that checks one component. Its argument is a `Request`; it writes events as lines of JSON."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

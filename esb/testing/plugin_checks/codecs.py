@@ -1,7 +1,5 @@
 """The rules for codecs: the sample is read and written without loss, and bad input gives the right errors."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 from collections.abc import Callable, Iterator

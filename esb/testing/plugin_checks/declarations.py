@@ -1,7 +1,5 @@
 """The rules that let `esb check` know an adapter: its files, its location, its secrets and its promises."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Makes a whole configuration of a component's example, which may be as short as the component itself."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The results of a check, and the lines by which its process reports them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 

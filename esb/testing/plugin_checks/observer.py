@@ -1,8 +1,6 @@
 """Watches the code of a component: its tasks and sockets, how long it blocks the event loop, and its log. It changes
 the whole process, so only the process of a check uses it."""
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import logging

@@ -1,7 +1,5 @@
 """Trees that differ from a sample in one place, and the comparison of a tree with its copy from a codec."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Starts the process that checks one component, collects its findings, and kills it when it stops responding."""
 
-from __future__ import annotations
-
 import os
 import select
 import signal

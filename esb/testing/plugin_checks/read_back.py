@@ -1,7 +1,5 @@
 """The rules for a real server: the source of a plugin must read what its target of the same name has sent."""
 
-from __future__ import annotations
-
 import re
 import secrets
 from typing import Any, Final

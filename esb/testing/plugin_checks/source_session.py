@@ -1,7 +1,5 @@
 """A source under check: runs it as the bus does, against its peer and a scripted `accept`."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, nullcontext

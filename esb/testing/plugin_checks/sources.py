@@ -1,7 +1,5 @@
 """The rules for sources: the response to the peer must agree with the result of `accept`."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any, Final
 

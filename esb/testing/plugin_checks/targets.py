@@ -1,7 +1,5 @@
 """The rules for targets: the result of `deliver` must agree with the peer's record."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import time

@@ -1,7 +1,5 @@
 """The common part of all checks: configures, opens, cancels and closes a component under observation."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import tempfile

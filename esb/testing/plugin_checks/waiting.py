@@ -1,7 +1,5 @@
 """Time limits that stretch on an overloaded machine: they count turns of the event loop, not the clock."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final

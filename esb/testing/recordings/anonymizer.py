@@ -1,8 +1,6 @@
 """Replaces personal data by invented values of the same form. The same word always gets the same replacement, so that a
 message, its deliveries and their responses still match."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Callable, Collection, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Reads the newest traffic of a route or target from the stores of a bus, and replaces its personal data."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """A recording on disk: a folder with `recording.toml` and one file for each body."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from pathlib import Path

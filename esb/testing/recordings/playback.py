@@ -1,8 +1,6 @@
 """Runs a configuration in memory: recorded routes get their messages, and recorded targets give their answers. No
 source is opened and nothing is sent, so that this works for every protocol."""
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 from collections.abc import Callable, Sequence

@@ -1,8 +1,6 @@
 """Simulates the recorded target of a framed protocol on the loopback interface, using the source of the
 same protocol."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from typing import Any

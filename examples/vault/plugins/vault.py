@@ -4,8 +4,6 @@ The environment names the server: VAULT_ADDR, VAULT_TOKEN or VAULT_TOKEN_FILE, a
 VAULT_CACERT.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Callable

@@ -20,8 +20,6 @@ The other modules have one topic each:
 The RabbitMQ that connects the nodes of esb has its own client in `esb/features/cluster/rabbitmq`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -9,8 +9,6 @@ the CPU time (benchmarks/amqp.py).
 The nodes of esb use aio-pika between themselves; esb/features/cluster/rabbitmq/connect.py gives the reason.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 import struct

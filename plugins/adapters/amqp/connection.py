@@ -1,7 +1,5 @@
 """Connects to an external broker, and converts each failure to the delivery error that it means."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

@@ -1,7 +1,5 @@
 """Keeps the types of headers for `pass_headers`: converts from and to the fields of a table (AMQP 0-9-1, 4.2.5.5)."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Converts a message from an external queue to an Incoming of the bus."""
 
-from __future__ import annotations
-
 import hashlib
 import logging
 import re

@@ -1,7 +1,5 @@
 """Counts the messages that wait for a source `amqp`."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack, nullcontext, suppress
 from typing import Final

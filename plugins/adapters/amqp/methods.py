@@ -1,7 +1,5 @@
 """AMQP methods that name a queue or an exchange. pamqp allows only some ASCII letters in a name, RabbitMQ any text."""
 
-from __future__ import annotations
-
 from pamqp import commands
 
 

@@ -1,7 +1,5 @@
 """A stand-in for a broker, with one channel and one queue, for `esb plugin check`."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager

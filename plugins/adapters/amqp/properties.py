@@ -1,7 +1,5 @@
 """The properties and headers of a message, and their encoding (AMQP 0-9-1, 4.2.5.5 and 4.2.6.1)."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Mapping
 from functools import lru_cache

@@ -4,8 +4,6 @@ The parser accepts malformed values. Client libraries close their connection whe
 timestamp in nanoseconds; the broker then redelivers the same message, which blocks the queue for ever.
 """
 
-from __future__ import annotations
-
 import struct
 from decimal import Decimal
 from functools import cache

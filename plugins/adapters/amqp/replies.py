@@ -1,7 +1,5 @@
 """Sends the replies of the source `amqp` to the queues that the requests name in `reply_to`."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import aclosing, suppress
 from typing import Final

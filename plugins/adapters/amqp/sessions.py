@@ -1,7 +1,5 @@
 """The sessions of the source `amqp`. A session fetches and acknowledges the messages of one connection."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence

@@ -1,7 +1,5 @@
 """The source `amqp`: consumes a queue of an external broker and acknowledges each message after it is stored."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Any, Final, Literal

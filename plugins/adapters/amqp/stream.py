@@ -6,8 +6,6 @@ messages before that offset. So each connection first checks that the stream sti
 
 AMQP gives a stream no id. The evidence is a sample of its messages, called witnesses, and the time of their arrival."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from collections.abc import Mapping, Sequence

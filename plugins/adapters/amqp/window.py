@@ -1,7 +1,5 @@
 """The window of the source `amqp`: the messages that the broker may send before they are acknowledged."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Callable, Collection, Sequence

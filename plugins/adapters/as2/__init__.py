@@ -9,8 +9,6 @@
 The modules with cryptography are imported when they are used, because they need the extra `as2`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path

@@ -3,8 +3,6 @@
 asn1crypto joins such chunks in quadratic time (its issue 227), and has no limit for their number.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -4,8 +4,6 @@ All cryptography is that of `cryptography`. Its module pkcs7 cannot verify, and 
 structures, and the primitives get their values.
 """
 
-from __future__ import annotations
-
 import hashlib
 import zlib
 from collections.abc import Iterator

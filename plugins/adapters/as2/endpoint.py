@@ -1,7 +1,5 @@
 """A path of a listener that the sources `as2` of many partners share. The AS2 names choose the source."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import nullcontext

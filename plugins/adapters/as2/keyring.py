@@ -1,7 +1,5 @@
 """Reads our private keys and the partner's certificates."""
 
-from __future__ import annotations
-
 from base64 import b64decode
 from contextlib import suppress
 from functools import lru_cache

@@ -4,8 +4,6 @@ The receipt may reach another worker or node than the one that has sent. So the 
 that a partner may choose.
 """
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from hashlib import sha256
 

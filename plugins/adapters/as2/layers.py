@@ -1,7 +1,5 @@
 """Puts the layers of S/MIME around a document, and takes them off in any order (RFC 4130, RFC 5402)."""
 
-from __future__ import annotations
-
 import re
 from base64 import encodebytes
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Writes and reads receipts, which AS2 calls message disposition notifications (RFC 4130, 7)."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from base64 import b64decode, b64encode

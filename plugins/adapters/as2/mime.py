@@ -1,7 +1,5 @@
 """Cuts and joins MIME entities as bytes. A signature covers them, so they are never parsed and written again."""
 
-from __future__ import annotations
-
 import binascii
 import re
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """The options of the source and the target `as2`, and their check."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Finds the URL to which a partner is asked to send its receipts."""
 
-from __future__ import annotations
-
 from esb_plugins.adapters.as2.options import As2Target
 
 from esb import Context, OptionError

@@ -3,8 +3,6 @@
 Each waits in a file until the partner has it, so that it outlasts a restart. A receipt has no values of its document.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from hashlib import sha256

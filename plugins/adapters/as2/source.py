@@ -1,7 +1,5 @@
 """The source `as2`: verifies a partner's document, stores it, and only then gives the receipt."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator, Mapping

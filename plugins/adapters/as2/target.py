@@ -1,7 +1,5 @@
 """The target `as2`: sends a signed document, and takes only a verified receipt for its delivery."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress

@@ -4,8 +4,6 @@ Begin with components.py, which declares them. client.py makes the requests with
 through `Service` (service.py). Then read the `*_source.py` and `*_target.py` of one service.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A target that sends deliveries as the entries of batch requests, each with a result of its own."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, Protocol
 

@@ -4,8 +4,6 @@ The retries of the library are off. aiohttp itself repeats a GET or DELETE once 
 never a POST, which all requests to SQS and EventBridge are. `_without_second_put` keeps it from repeating an upload.
 """
 
-from __future__ import annotations
-
 import io
 import logging
 import os

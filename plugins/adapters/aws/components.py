@@ -1,7 +1,5 @@
 """Declares the sources and targets. The library is imported when the first of them is opened."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The source `eventbridge`: reads the queue into which a rule puts events. The `detail` of an event is the body."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from datetime import datetime

@@ -1,7 +1,5 @@
 """The target `eventbridge`: the body of a delivery is the `detail` of an event."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import AsyncIterator, Sequence

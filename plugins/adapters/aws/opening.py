@@ -1,7 +1,5 @@
 """Opens a `Service`. The library is imported with the first one."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 

@@ -1,7 +1,5 @@
 """The options that all adapters for AWS have: the place of the service, and the login."""
 
-from __future__ import annotations
-
 import re
 from typing import Final, Literal
 from urllib.parse import urlsplit

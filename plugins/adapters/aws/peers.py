@@ -1,7 +1,5 @@
 """Stand-ins for SQS and EventBridge on the loopback, for `esb plugin check`."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

@@ -1,7 +1,5 @@
 """The option `notifications` of the source `s3`: reads the objects that the messages of a queue announce."""
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Callable, Sequence

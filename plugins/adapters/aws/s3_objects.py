@@ -1,7 +1,5 @@
 """The URL of a folder in a bucket, and the requests for one object."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import hashlib

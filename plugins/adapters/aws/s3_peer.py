@@ -1,7 +1,5 @@
 """A stand-in for a bucket, for `esb plugin check`."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import time

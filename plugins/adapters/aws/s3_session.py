@@ -1,7 +1,5 @@
 """A bucket as a `Session` of the adapters for remote files. A path is `/BUCKET/KEY`."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Any, Final

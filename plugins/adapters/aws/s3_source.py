@@ -1,7 +1,5 @@
 """The source `s3`: the source for remote files on a bucket. It lists a folder, or reads notifications."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 

@@ -1,7 +1,5 @@
 """The target `s3`: writes each delivery as an object, which is visible only when it is complete."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from collections.abc import AsyncIterator

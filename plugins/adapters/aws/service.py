@@ -1,7 +1,5 @@
 """The interface of a client of one service, and the meaning of the errors that a service answers with."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final, Protocol
 

@@ -1,7 +1,5 @@
 """Receives the messages of a queue, and keeps them invisible to other receivers until they are deleted."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import re

@@ -1,7 +1,5 @@
 """Checks the name or URL of an SQS queue, and asks for its URL, attributes and length."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """The source `sqs`: a message is deleted from its queue when it is stored."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import re

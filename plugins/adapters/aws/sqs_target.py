@@ -1,7 +1,5 @@
 """The target `sqs`. It enforces the limits of AWS itself, because other servers accept what AWS refuses."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import AsyncIterator, Mapping, Sequence

@@ -3,8 +3,6 @@
 Begin with process.py, which runs the program; target.py and step.py interpret its exit code.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from esb_plugins.adapters.command.step import STEP

@@ -1,8 +1,6 @@
 """Runs a program without a shell, in a temporary folder, with only the configured environment variables. All of its
 processes are killed at the end."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import selectors

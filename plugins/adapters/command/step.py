@@ -1,7 +1,5 @@
 """The step `run`: replaces the body by the output of a program that reads it."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext

@@ -1,7 +1,5 @@
 """The target `run`: runs a program for each delivery; its exit code decides the outcome."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import AsyncIterator, Mapping

@@ -1,7 +1,5 @@
 """The target `file` with `append = true`: writes the lines of all waiting deliveries together."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections import defaultdict, deque

@@ -3,8 +3,6 @@
 A claimed file is `work/ID.NAME`, or `work/ID/NAME` if the name is too long for that.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import re

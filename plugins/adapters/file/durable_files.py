@@ -1,7 +1,5 @@
 """Durable file operations: writes, replaces, moves and locks files. Changes are on disk when a function returns."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import filecmp

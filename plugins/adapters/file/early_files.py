@@ -1,7 +1,5 @@
 """Finds files that were read too early: their sender had only paused, and has written more since."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from itertools import islice

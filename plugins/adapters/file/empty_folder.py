@@ -1,7 +1,5 @@
 """Checks cheaply whether a folder is still empty, so that an idle source needs few full polls."""
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import os

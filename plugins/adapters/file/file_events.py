@@ -4,8 +4,6 @@
 other machines.
 """
 
-from __future__ import annotations
-
 import ctypes
 import fcntl
 import logging

@@ -3,8 +3,6 @@
 Without the lock a node would take the files that another node has in `work` for leftovers of a crash.
 """
 
-from __future__ import annotations
-
 import asyncio
 import fcntl
 import os

@@ -1,7 +1,5 @@
 """Submits claimed files as messages, and then moves each to `done`, or with the reason to `bad`."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -1,7 +1,5 @@
 """Appends lines exactly once: a journal beside the files records which delivery wrote which bytes of which file."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Container, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress

@@ -2,8 +2,6 @@
 
 The source for remote files already remembers which files it has read. This module lets it read a local folder."""
 
-from __future__ import annotations
-
 import os
 import stat
 import sys

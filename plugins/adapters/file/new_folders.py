@@ -1,7 +1,5 @@
 """Creates a folder with the permissions that go with the option `mode`."""
 
-from __future__ import annotations
-
 import logging
 import os
 import re

@@ -1,7 +1,5 @@
 """The folders `done` and `bad` of the source `file`, and the move of claimed files to their next folder."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import re

@@ -1,7 +1,5 @@
 """Stand-ins for the other side of a folder, for `esb plugin check`."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager

@@ -2,8 +2,6 @@
 
 The name of such a file contains the size that was read, so that growth is also noticed after a restart."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from pathlib import Path

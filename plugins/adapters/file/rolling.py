@@ -1,7 +1,5 @@
 """The option `roll`: decides when a new file begins, and names it."""
 
-from __future__ import annotations
-
 import re
 from datetime import date, datetime, timedelta
 from typing import Final

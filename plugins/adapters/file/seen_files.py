@@ -4,8 +4,6 @@ A copy is `work/.seen/NUMBER/NAME`. The number differs only among the copies of 
 the copy is claimed like a file, so that a crash neither loses nor doubles it.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import shutil

@@ -1,7 +1,5 @@
 """The source `file`: reads files from a folder, one message each, and moves them away after they are accepted."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The options of the source `file`, and their check."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """The target `file`: writes one file per message, atomically, or appends each message as lines to a file."""
 
-from __future__ import annotations
-
 import os
 import stat
 import threading

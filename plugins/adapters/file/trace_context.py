@@ -1,8 +1,6 @@
 """The W3C trace context of a file, in its extended attributes `user.traceparent` and `user.tracestate`. A file system
 without them carries no context; that never fails a message."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from contextlib import suppress

@@ -4,8 +4,6 @@ The released files are recorded before the marker is removed, and the record is 
 After a crash in between, the next start claims the same files, and the marker never releases later ones.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections import Counter

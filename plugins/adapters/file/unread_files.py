@@ -1,7 +1,5 @@
 """Finds the old files of a folder that no source reads."""
 
-from __future__ import annotations
-
 import stat
 from collections.abc import Callable
 from os import scandir

@@ -1,7 +1,5 @@
 """The index of the deliveries that were appended so long ago that the journal no longer lists them."""
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import sqlite3

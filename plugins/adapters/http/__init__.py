@@ -22,8 +22,6 @@ The other modules have one topic each:
 Each hook imports its own side, because many configurations use only one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

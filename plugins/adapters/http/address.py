@@ -1,7 +1,5 @@
 """Parses and encodes URLs."""
 
-from __future__ import annotations
-
 import re
 from string import punctuation
 from typing import Final

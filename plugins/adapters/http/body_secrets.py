@@ -1,8 +1,6 @@
 """The option `secrets`: writes secrets into fields of a body in JSON or XML, or of a form, when it is sent. The
 configuration names the fields, so no message decides where a secret stands."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Final

@@ -1,7 +1,5 @@
 """The URL of a call, and the rules for what a message may put into it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import Final

@@ -4,8 +4,6 @@ TLS is always verified. Only redirects.py follows redirects. Errors distinguish 
 "sent, but no response" (MaybeSent).
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import ssl

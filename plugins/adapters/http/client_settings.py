@@ -1,7 +1,5 @@
 """Makes the settings of a client from the options of a component."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from esb_plugins.adapters.http.client import ClientSettings

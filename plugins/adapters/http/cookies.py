@@ -1,7 +1,5 @@
 """The cookies that servers have set, in memory. The rules for hosts, paths and times are those of `http.cookiejar`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from email.message import Message

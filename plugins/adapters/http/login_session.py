@@ -1,7 +1,5 @@
 """Sends requests within the session of a login call, and repeats a request whose session has ended."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """The Windows login NTLM over HTTP, with the messages of pyspnego. It logs in a connection, not a request."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 import struct

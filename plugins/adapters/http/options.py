@@ -1,8 +1,6 @@
 """The options of the source `http`. They are in a module of their own, so that a configuration can be checked without
 importing the server."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final, Literal

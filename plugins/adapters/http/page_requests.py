@@ -1,7 +1,5 @@
 """The part of the target `http` in paging: it requests the page that a step names, and reports a further one."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

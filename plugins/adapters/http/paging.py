@@ -1,7 +1,5 @@
 """The saved position of a poll, the address of an API's next page, and the source message ids of its items."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """The request of a caller on its way from a source with a prefix to a target with the method `*`. Pure functions."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from string import punctuation

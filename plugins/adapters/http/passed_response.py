@@ -1,7 +1,5 @@
 """Passes a response on to the caller: whole for a request that was passed on, else with some of its headers."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from fnmatch import fnmatchcase

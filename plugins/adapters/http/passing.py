@@ -1,7 +1,5 @@
 """The rules of HTTP for the option `pass_headers`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from typing import Final

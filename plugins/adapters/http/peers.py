@@ -1,7 +1,5 @@
 """Stand-ins for the other side of `http`, `poll` and the protocols on top of HTTP, for `esb plugin check`."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import socket

@@ -1,7 +1,5 @@
 """Recognises a response that reports a limit of the API, and the time to wait."""
 
-from __future__ import annotations
-
 import re
 import time
 from typing import Final

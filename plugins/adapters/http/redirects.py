@@ -1,7 +1,5 @@
 """The option `redirects`: follows a redirect on the same host, or to one of `hosts`."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Writes one request to its connection, and knows how much of it the server has."""
 
-from __future__ import annotations
-
 import asyncio
 import fcntl
 import termios

@@ -1,7 +1,5 @@
 """Sends requests to servers that keep a state between them: in cookies, or in a connection that NTLM has logged in."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import nullcontext

@@ -1,7 +1,5 @@
 """Declares the source `http`, checks its options and adds its route to a listener."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial

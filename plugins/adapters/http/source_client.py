@@ -1,8 +1,6 @@
 """The client of a source that asks an API. The source keeps addresses with the references to their secrets, such as
 `?key={secret:shop}`, because it stores them. This client puts the secrets in, and takes them out of the response."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Mapping

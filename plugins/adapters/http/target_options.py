@@ -1,7 +1,5 @@
 """The options of the target `http`, and their check."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Final, Literal

@@ -1,7 +1,5 @@
 """Builds the form with which a body is uploaded as a file, and finds the media type of a body that declares none."""
 
-from __future__ import annotations
-
 import hashlib
 import mimetypes
 import re

@@ -8,8 +8,6 @@
 - `key_steps` has the steps `read_key` and `write_key`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The connection to a cluster: the settings of its clients, questions to its brokers, and the meaning of errors."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import time

@@ -1,7 +1,5 @@
 """The offsets of a source's group: where its partitions begin, how far it is behind, and an operator's new position."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import Collection, Mapping

@@ -1,7 +1,5 @@
 """The steps `read_key` and `write_key`, for keys of records that have a format, as a body has."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any

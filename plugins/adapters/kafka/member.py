@@ -4,8 +4,6 @@ The library's consumer is called only in its thread. A rebalance revokes all par
 the poll in which it happened, so that each record belongs to exactly one assignment.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence

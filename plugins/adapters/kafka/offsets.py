@@ -5,8 +5,6 @@ offset was moved by anybody but the source, so that records which are read again
 generation is kept in the metadata of the group's offsets, where each member finds it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final, Literal
 

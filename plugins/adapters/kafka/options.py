@@ -1,7 +1,5 @@
 """The options of the source and the target, and their checks."""
 
-from __future__ import annotations
-
 import re
 from typing import Final, Literal
 

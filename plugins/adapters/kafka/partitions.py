@@ -1,7 +1,5 @@
 """The progress of the partitions that a member owns, and the problems that it shows."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Mapping

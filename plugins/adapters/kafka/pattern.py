@@ -1,8 +1,6 @@
 """A source whose `topic` has `*`. Each matching topic is read by a member of its own, as if it were the only one. They
 share the checkpoint, the positions and the health of the source."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from typing import Final, Literal

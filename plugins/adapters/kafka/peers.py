@@ -1,8 +1,6 @@
 """Stand-ins for `esb plugin check`: a broker with one partition and one member, which speaks the oldest versions of the
 protocol. The mock cluster of librdkafka has no controller, and follows no script."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 import zlib

@@ -1,7 +1,5 @@
 """Converts between the records of Kafka and messages. Keys and headers are bytes there, and texts here."""
 
-from __future__ import annotations
-
 import re
 from base64 import b64decode, b64encode
 from collections import Counter

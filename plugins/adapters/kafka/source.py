@@ -1,7 +1,5 @@
 """The source `kafka`: reads a topic as a member of a group, and commits an offset after its record is stored."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 

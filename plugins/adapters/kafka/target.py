@@ -1,7 +1,5 @@
 """The target `kafka`: writes records with an idempotent producer, and waits until all replicas in sync have them."""
 
-from __future__ import annotations
-
 from contextlib import AbstractAsyncContextManager, aclosing
 
 from esb_plugins.adapters.kafka.options import NEEDS, KafkaOptions, KafkaTarget, check_target

@@ -1,7 +1,5 @@
 """The target `ldap`: searches a directory, and responds with its entries. Begin with search.py."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any

@@ -1,7 +1,5 @@
 """Converts between the values of a directory and those of a message. Pure functions."""
 
-from __future__ import annotations
-
 import re
 from base64 import b64encode
 from collections.abc import Mapping, Sequence

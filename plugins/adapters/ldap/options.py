@@ -1,7 +1,5 @@
 """The options of the target `ldap`, and their check."""
 
-from __future__ import annotations
-
 import re
 from typing import Annotated, Final, Literal
 

@@ -1,7 +1,5 @@
 """Searches a directory page by page. A result is whole, or the request fails."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager

@@ -9,8 +9,6 @@
 The modules for SMTP need an extra, and load late.
 """
 
-from __future__ import annotations
-
 from contextlib import AbstractAsyncContextManager
 from typing import Any, Final
 

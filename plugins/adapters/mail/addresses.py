@@ -1,7 +1,5 @@
 """Reads mail addresses as users write them. Pure functions that raise ValueError."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from typing import Final

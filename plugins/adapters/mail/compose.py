@@ -4,8 +4,6 @@ Headers are written here, because `email.message.EmailMessage` decodes a value t
 of a message could bring in a line break that way.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import hashlib

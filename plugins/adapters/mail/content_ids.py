@@ -1,7 +1,5 @@
 """The addresses `cid:NAME`, by which the HTML of a mail shows its attachments (RFC 2392). Pure functions."""
 
-from __future__ import annotations
-
 import hashlib
 import html
 import re

@@ -1,7 +1,5 @@
 """Makes messages of a received mail. Each part becomes a message, or is named in `left_out` of all messages."""
 
-from __future__ import annotations
-
 import hashlib
 import html
 import re

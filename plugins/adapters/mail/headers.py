@@ -4,8 +4,6 @@ The newer policies of the package `email` raise errors for headers that mail pro
 other results in each version of Python.
 """
 
-from __future__ import annotations
-
 import binascii
 import re
 from itertools import groupby

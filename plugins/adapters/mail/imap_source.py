@@ -1,8 +1,6 @@
 """The source `imap`: fetches the mails of a folder, and moves, flags or deletes a mail only when all its messages are
 stored."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import math

@@ -1,7 +1,5 @@
 """Lists every part of a mail, also within forwarded mails, winmail.dat and signed data. Pure functions."""
 
-from __future__ import annotations
-
 import io
 import re
 from typing import Final

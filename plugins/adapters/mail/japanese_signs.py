@@ -4,8 +4,6 @@ The WHATWG Encoding Standard gives both charsets the table of cp932, which Pytho
 `euc_jis_2004` has `①` too, but other letters in the rows of `髙`, so it would garble names in silence.
 """
 
-from __future__ import annotations
-
 import codecs
 from typing import Final
 

@@ -4,8 +4,6 @@ A part is a view of the received bytes, and is decoded only when it is needed. T
 a mail several times over.
 """
 
-from __future__ import annotations
-
 import binascii
 import io
 import re

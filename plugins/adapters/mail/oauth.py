@@ -1,7 +1,5 @@
 """The login with a token of OAuth 2, for IMAP and SMTP: XOAUTH2, and OAUTHBEARER of RFC 7628. Pure functions."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Collection
 

@@ -1,7 +1,5 @@
 """The options of the mail adapters, and their checks."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from fnmatch import fnmatchcase

@@ -1,7 +1,5 @@
 """Remembers the mails that only some of their recipients have got, so that a retry leaves those out."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Stand-ins for the other side of the mail adapters, for `esb plugin check`."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import quopri

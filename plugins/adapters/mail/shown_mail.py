@@ -1,7 +1,5 @@
 """The mail of a delivery as traces, plans and tests show it: its texts without the encodings of MIME."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable
 from email.utils import getaddresses

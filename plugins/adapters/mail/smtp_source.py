@@ -1,7 +1,5 @@
 """The source `smtp`: listens on a port, and answers 250 when all messages of a mail are stored."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import hmac

@@ -1,7 +1,5 @@
 """The target `smtp`: hands each mail to a server, unless that refuses one of the recipients."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import re

@@ -1,7 +1,5 @@
 """Reads the attachments in Outlook's winmail.dat (TNEF, MS-OXTNEF). Pure functions."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from typing import Final

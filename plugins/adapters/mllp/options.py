@@ -1,7 +1,5 @@
 """The options of the source and the target `mllp`: those of HL7, and the bytes of a frame."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from esb_plugins.adapters.stream.framing import read_bytes

@@ -1,7 +1,5 @@
 """The target `mllp`: sends a message, reads its answers, and reports a refusal that comes after the delivery."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

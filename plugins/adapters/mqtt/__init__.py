@@ -4,8 +4,6 @@ Begin with source.py and target.py. client.py runs paho-mqtt on the event loop, 
 is opened. kept_session.py decides which messages are repeats.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

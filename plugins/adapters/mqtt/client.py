@@ -1,7 +1,5 @@
 """One connection of paho-mqtt, served by the event loop. It never reconnects: its user opens a new one."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import selectors

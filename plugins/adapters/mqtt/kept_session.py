@@ -6,8 +6,6 @@ broker has tried before, not that the message has arrived. So a packet id identi
 counts its ids up. In doubt a message gets a new id, and the store compares it with the messages that it has.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Sequence
 from typing import Final

@@ -3,8 +3,6 @@
 The standard allows U+FEFF in a text (MQTT-1.5.4-3), and some brokers do not check texts at all. The broker sends an
 unacknowledged message first in each connection, so no message behind it would arrive."""
 
-from __future__ import annotations
-
 from io import BytesIO
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The options of the connection, which the source and the target share."""
 
-from __future__ import annotations
-
 import re
 from typing import Final, Literal
 

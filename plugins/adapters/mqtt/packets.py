@@ -1,7 +1,5 @@
 """Messages and answers of the protocol as plain values, so that only client.py needs the library."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec import Struct

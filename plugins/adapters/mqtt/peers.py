@@ -1,7 +1,5 @@
 """A stand-in for a broker of version 5, for `esb plugin check`."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """The source `mqtt`: subscribes in a session that the broker keeps, and acknowledges each message when it is stored."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import deque

@@ -1,7 +1,5 @@
 """The target `mqtt`: publishes with QoS 1, and waits for the broker's acknowledgement."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import AsyncIterator, Mapping, Sequence

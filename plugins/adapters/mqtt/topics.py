@@ -1,7 +1,5 @@
 """The rules of MQTT for texts, topics and topic filters. A broker closes the connection of a client that breaks one."""
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from typing import Final

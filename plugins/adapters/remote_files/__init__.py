@@ -8,8 +8,6 @@ Read the modules in this order:
 4. `options.py` and `components.py`: declare the sources and targets to the bus.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The URL of a folder on a server, and paths on that server."""
 
-from __future__ import annotations
-
 import posixpath
 from functools import lru_cache
 from typing import Final

@@ -1,7 +1,5 @@
 """Declares the sources and targets. The library of a protocol is imported at the first login."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager

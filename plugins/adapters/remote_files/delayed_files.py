@@ -1,7 +1,5 @@
 """Remembers the downloaded files that wait on their server, so that they are not downloaded in each poll."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Container
 

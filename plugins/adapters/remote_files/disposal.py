@@ -1,7 +1,5 @@
 """Moves or deletes a file on the server after its message is stored or refused."""
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Downloads a file: a small one into memory, a large one into a temporary file."""
 
-from __future__ import annotations
-
 import hashlib
 import tempfile
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A `Session` over FTP, with or without TLS. aioftp holds the control connection."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

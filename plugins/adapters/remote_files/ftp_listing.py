@@ -3,8 +3,6 @@
 The parsers of aioftp take links for files, and drop spaces at the ends of names.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """An FTP server on the loopback that takes any login, for `esb plugin check`."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path

@@ -4,8 +4,6 @@ Releases before 1.0 know only the keys. They take the appendix for the keys of f
 multiple of a key's. They may also save pieces of it again, so it ends with its length and its digest.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable
 from typing import Any, Final

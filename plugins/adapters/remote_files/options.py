@@ -1,7 +1,5 @@
 """The options of `sftp`, `ftp` and `smb`, and their checks."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import re

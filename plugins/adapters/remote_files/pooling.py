@@ -1,7 +1,5 @@
 """Borrows sessions from the pool that all sources and targets of one login share."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import aclosing, asynccontextmanager
 from functools import cache

@@ -1,7 +1,5 @@
 """Collects the problems of one poll of a source, for its status."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

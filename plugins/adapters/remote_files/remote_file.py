@@ -1,7 +1,5 @@
 """A file on the server, and the name that it has while esb reads it."""
 
-from __future__ import annotations
-
 import hashlib
 import math
 import os

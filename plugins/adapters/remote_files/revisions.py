@@ -6,8 +6,6 @@ none, and has the same ID with any store. Neither does a file that has the conte
 alternates, as between two mirrors, brings no further message.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final
 

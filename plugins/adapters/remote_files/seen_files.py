@@ -4,8 +4,6 @@ The source may have no right to write on the server, so the copies are in its ch
 are files in the data folder.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile

@@ -1,7 +1,5 @@
 """Decides which files on a server a source reads."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """The interface of a session with a server of any protocol."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from typing import Final, Protocol, TypeVar, runtime_checkable

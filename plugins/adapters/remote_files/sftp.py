@@ -1,7 +1,5 @@
 """A `Session` over SFTP, with asyncssh."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

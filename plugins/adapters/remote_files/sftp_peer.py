@@ -1,7 +1,5 @@
 """An SFTP server on the loopback that takes any password, for `esb plugin check`."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager

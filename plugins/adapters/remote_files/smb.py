@@ -1,7 +1,5 @@
 """A session of SMB 2 or 3. Its library blocks, so each session has a thread."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import AsyncIterator, Callable

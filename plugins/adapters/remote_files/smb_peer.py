@@ -1,8 +1,6 @@
 """A server of SMB 2.1 on the loopback that takes any login, for `esb plugin check`. The layouts are those of [MS-SMB2]
 and [MS-NLMP], section 2.2."""
 
-from __future__ import annotations
-
 import asyncio
 import hmac
 from collections.abc import AsyncIterator, Callable, Mapping

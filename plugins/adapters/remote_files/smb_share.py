@@ -1,7 +1,5 @@
 """A login at one share of an SMB server. The calls block, and each takes a few requests."""
 
-from __future__ import annotations
-
 import logging
 import struct
 import uuid

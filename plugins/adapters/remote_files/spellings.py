@@ -1,7 +1,5 @@
 """Finds out whether a source with `after = "leave"` has read its folder under another path."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Remembers the files that are stored and stay in their folder (`after = "leave"`)."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Iterable, Sequence

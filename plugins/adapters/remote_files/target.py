@@ -1,7 +1,5 @@
 """The target: uploads a delivery under a temporary name and renames the complete file, or writes it under its name."""
 
-from __future__ import annotations
-
 import asyncio
 import unicodedata
 from collections.abc import AsyncIterator

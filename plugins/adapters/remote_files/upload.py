@@ -1,7 +1,5 @@
 """One delivery on its way to a server: writes its body into a file, and compares files with it."""
 
-from __future__ import annotations
-
 import hashlib
 import logging
 from collections.abc import AsyncIterator

@@ -10,8 +10,6 @@
 A *shape* describes the request or the response of an operation. A *block* is an element of the SOAP Header.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, Final
 

@@ -1,8 +1,6 @@
 """SOAP with Attachments. Inside the bus each such part is an element `Attachment` at the end of the message, with its
 content in Base64. Pure functions."""
 
-from __future__ import annotations
-
 from base64 import b64decode, b64encode
 from collections.abc import Sequence
 from typing import Final

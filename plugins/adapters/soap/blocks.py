@@ -3,8 +3,6 @@
 Pure functions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 from xml.sax.saxutils import quoteattr

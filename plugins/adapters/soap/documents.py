@@ -1,7 +1,5 @@
 """Reads a WSDL with the WSDLs and schemas that it imports. All are local files: nothing is fetched."""
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import Callable, Iterator, Mapping

@@ -1,8 +1,6 @@
 """The style rpc/encoded. Inside the bus such a message is plain XML: it has no references, the items of an array are
 named `item`, and only a value whose type the WSDL leaves open has an xsi:type. Pure functions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, Literal
 

@@ -1,8 +1,6 @@
 """A path of a listener that one or several routes of the source `soap` share. It serves the WSDL, and passes each
 request to the route of its operation."""
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Mapping, Sequence

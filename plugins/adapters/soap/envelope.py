@@ -1,7 +1,5 @@
 """Reads and writes the envelopes and faults of SOAP 1.1 and 1.2. Pure functions."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from typing import Final

@@ -1,8 +1,6 @@
 """MTOM: the content of elements travels as binary parts of `multipart/related`. Inside the bus it is Base64 in its
 element, which is also the form that schemas and signatures apply to (XOP 1.0). Pure functions."""
 
-from __future__ import annotations
-
 import binascii
 import re
 from base64 import b64decode, b64encode

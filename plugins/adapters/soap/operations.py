@@ -1,7 +1,5 @@
 """Finds the operations of a WSDL 1.1, each as one port binds it. Pure functions."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The options of the source and the target `soap`, and their checks."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import PurePath

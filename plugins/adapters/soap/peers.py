@@ -1,7 +1,5 @@
 """A service and a client on the loopback, which play the other side for `esb plugin check`."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Makes the request of the target `soap` from a delivery."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from typing import Final

@@ -1,7 +1,5 @@
 """Makes the responses of one route of the source `soap`, from its replies or from fixed responses."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Reads the response of a service as the outcome of a delivery of the target `soap`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """One route of the source `soap`: checks a request and makes a message of it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 

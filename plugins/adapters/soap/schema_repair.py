@@ -1,7 +1,5 @@
 """Repairs common faults of generated XML schemas that libxml2 refuses, although their meaning is clear."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final

@@ -1,7 +1,5 @@
 """Joins the schemas of a WSDL into one, and checks the content of a Body by it."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence

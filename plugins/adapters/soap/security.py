@@ -1,7 +1,5 @@
 """The header block of WS-Security: Timestamp and UsernameToken (OASIS UsernameToken Profile 1.1)."""
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import os

@@ -1,7 +1,5 @@
 """Reads the WSDL of a source or target, selects its operations, and converts and checks their bodies."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from esb_plugins.adapters.soap.documents import WSDL, XS, Document, read_documents

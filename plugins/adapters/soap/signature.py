@@ -1,8 +1,6 @@
 """X.509 signatures of WS-Security, made and checked by xmlsec. Only certificates of the configuration count: a key in
 a message is never used."""
 
-from __future__ import annotations
-
 import re
 from base64 import b64decode, b64encode
 from collections import defaultdict

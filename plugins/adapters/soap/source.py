@@ -1,7 +1,5 @@
 """The source `soap`: adds a route to the endpoint of its path, on a listener of the source `http`."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, nullcontext
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The target `soap`: calls one operation of a WSDL through the target `http`."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """The values of the SOAP encoding as a tree, in which each reference is replaced by its value. Pure functions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 from xml.sax.saxutils import quoteattr

@@ -1,7 +1,5 @@
 """Converts between envelopes and the bodies of HTTP, with the attachments and signatures that the options ask for."""
 
-from __future__ import annotations
-
 import codecs
 import re
 from collections.abc import Callable, Sequence

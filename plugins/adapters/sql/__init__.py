@@ -14,8 +14,6 @@ Read in this order:
 Only this module, the options and their analysis are imported before a component is opened.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager

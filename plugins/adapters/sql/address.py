@@ -1,7 +1,5 @@
 """Reads the address of a database. Pure functions."""
 
-from __future__ import annotations
-
 import re
 from typing import Final, Literal
 from urllib.parse import unquote, urlsplit

@@ -3,8 +3,6 @@
 T-SQL needs no semicolon between two statements, so a statement also ends where a keyword begins the next one.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from esb_plugins.adapters.sql.statement_nodes import Node, path_of

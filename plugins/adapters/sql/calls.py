@@ -1,7 +1,5 @@
 """Finds the calls of procedures in T-SQL, and makes a statement fail on their return codes. Pure functions."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Finds the rows that ON DELETE of a foreign key would change when `replace` or `lines` deletes referenced rows."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from esb_plugins.adapters.sql.database import Database, Values

@@ -3,8 +3,6 @@
 `Trait` in database.py lists these kinds of columns.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict, deque
 from collections.abc import Mapping, Sequence

@@ -1,8 +1,6 @@
 """Converts the value of a field for its column. A value that the database would round, cut, shift or take for another
 is refused. Pure functions."""
 
-from __future__ import annotations
-
 import re
 from base64 import b64decode
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """The interface of a connection to a database, and the meaning of its errors."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import AbstractContextManager

@@ -1,7 +1,5 @@
 """Gives the column for the type of a variable or a cast. Both cut and round without an error. Pure functions."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from esb_plugins.adapters.sql.columns import Column

@@ -1,7 +1,5 @@
 """The deliveries within a transaction of the target `sql`: binds and writes their rows, and gives their results."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from itertools import groupby, pairwise

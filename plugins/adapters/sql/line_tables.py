@@ -3,8 +3,6 @@
 The parent row is the *head*.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any

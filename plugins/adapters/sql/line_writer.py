@@ -1,7 +1,5 @@
 """Writes a row as a *head* (parent row), and the lists in its fields as *lines* to child tables: the option `lines`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

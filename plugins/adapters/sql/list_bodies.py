@@ -1,7 +1,5 @@
 """Reads a whole list in pieces: a JSON list, or the lines that the bus makes of the rows of a split."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, Literal
 

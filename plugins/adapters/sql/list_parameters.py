@@ -4,8 +4,6 @@ A list is bound as one string of JSON, which equals no key. `NOT IN (:skus)` wou
 So would the right spelling of that condition for an empty list, which is therefore parked.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Mapping, Sequence

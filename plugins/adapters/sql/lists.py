@@ -1,7 +1,5 @@
 """The target `sql` with `replace`: makes the rows of a table equal to a whole list, in one transaction."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence

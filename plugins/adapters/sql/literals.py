@@ -1,7 +1,5 @@
 """Writes values in PostgreSQL's text form, and takes its arrays, ranges and records apart. Pure functions."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Sequence
 from datetime import date

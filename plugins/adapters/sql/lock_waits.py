@@ -1,7 +1,5 @@
 """Limits the time for which a transaction waits for a lock, so that one locked row does not hold up the others."""
 
-from __future__ import annotations
-
 import math
 import time
 from typing import Final

@@ -3,8 +3,6 @@
 The bus finds `LOOKUP` by `LOOKUP_READER` of `esb_plugins`. No route can name it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing, asynccontextmanager

@@ -1,8 +1,6 @@
 """Deletes the rows that a list lacks one by one, when the database refuses to delete them all. It uses transactions and
 no savepoints, because a deferred constraint refuses only the commit."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final

@@ -1,8 +1,6 @@
 """Converts a value for a column of dates, times or durations. Each function raises ValueError for a value that the
 column would change by a microsecond or more. Pure functions."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from datetime import UTC, date, datetime, time, timedelta

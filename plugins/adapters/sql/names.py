@@ -3,8 +3,6 @@
 Brackets, double quotes and backticks work for each database: a name is quoted again in its dialect.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import Final

@@ -1,8 +1,6 @@
 """Converts a value for a column of numbers. Each function raises ValueError for a number that the column would change.
 Pure functions."""
 
-from __future__ import annotations
-
 import re
 from array import array
 from collections.abc import Sequence

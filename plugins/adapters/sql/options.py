@@ -1,7 +1,5 @@
 """The options of the source and the target `sql`, and their checks."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import Annotated, Any, Final, Literal

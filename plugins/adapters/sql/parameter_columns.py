@@ -1,7 +1,5 @@
 """Finds the column by which each parameter of a statement is checked, and the parameters that must not be NULL."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Mapping, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Finds the parameters from which an SQL expression or the result of a query takes its value. Pure functions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise, zip_longest
 from typing import Final

@@ -3,8 +3,6 @@
 A parameter is followed through all statements, through variables, and through the queries of USING, FROM and WITH.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from itertools import takewhile
 

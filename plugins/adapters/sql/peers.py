@@ -3,8 +3,6 @@
 The protocol is described at https://mariadb.com/kb/en/clientserver-protocol/.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 import struct

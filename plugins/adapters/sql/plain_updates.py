@@ -1,7 +1,5 @@
 """Recognises an UPDATE that means one record, and finds out whether the table has that record."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import takewhile
 from typing import Final

@@ -1,7 +1,5 @@
 """Borrows connections from the pool that all *uses* of a database share: its sources, targets and lookups."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import AsyncIterator

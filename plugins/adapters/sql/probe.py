@@ -1,7 +1,5 @@
 """The probe of the source and the target `sql`."""
 
-from __future__ import annotations
-
 from esb_plugins.adapters.sql.database import ConnectionLost, Database
 from esb_plugins.adapters.sql.drivers.connecting import connected
 from esb_plugins.adapters.sql.options import SqlSource, SqlTarget, only_reads

@@ -1,7 +1,5 @@
 """Builds the SQL that a target runs, above all the call of its `procedure`, and reads the outputs of that call."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Makes the response of a delivery from the rows or the outputs that its statement returns."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Writes a row as the body of a message. Pure functions."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64encode
 from collections.abc import Iterable, Sequence

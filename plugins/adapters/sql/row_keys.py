@@ -3,8 +3,6 @@
 By default the target keeps the order for each key.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from decimal import Decimal
 from typing import Any, Final

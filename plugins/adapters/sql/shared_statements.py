@@ -1,7 +1,5 @@
 """Writes many heads (parent rows) with their lines in a few round trips: all heads, all deletions, then all lines."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Collection, Iterator, Sequence
 from itertools import groupby

@@ -1,7 +1,5 @@
 """Decides which sources and targets of a database may share their connections. Pure functions."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from typing import Final, Literal

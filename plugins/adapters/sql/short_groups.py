@@ -1,8 +1,6 @@
 """Takes the short groups out of a list, so that the others are written. A group is the rows with the same values in the
 columns of `replace`. Each short one becomes a list of its own, which waits for an operator."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 

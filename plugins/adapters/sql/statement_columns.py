@@ -3,8 +3,6 @@
 No database reports them. Only the plain forms are recognised. Pure functions.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Parses SQL into tokens that are nested by their brackets, and splits off names, lists and types. Pure functions."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from itertools import count, pairwise, takewhile

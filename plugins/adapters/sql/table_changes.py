@@ -1,7 +1,5 @@
 """Helpers with which `replace` and `lines` lock, count and delete rows, and use savepoints, in each dialect."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 

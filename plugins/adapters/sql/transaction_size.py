@@ -1,7 +1,5 @@
 """Learns how many deliveries a database can write in one transaction before its time is over."""
 
-from __future__ import annotations
-
 import sys
 from typing import Final
 

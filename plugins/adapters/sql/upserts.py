@@ -2,8 +2,6 @@
 
 MariaDB's own upsert is not used: it would change a row that has another key, if any unique column agrees."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import chain, groupby
 from operator import itemgetter

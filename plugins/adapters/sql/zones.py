@@ -1,7 +1,5 @@
 """The time zones of a source or a target."""
 
-from __future__ import annotations
-
 from esb_plugins.adapters.sql.address import kind_of
 from esb_plugins.adapters.sql.options import SqlOptions, named_zone
 

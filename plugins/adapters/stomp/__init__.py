@@ -4,8 +4,6 @@ Begin with source.py and target.py. frames.py and client.py are the protocol, br
 and the differences between the brokers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

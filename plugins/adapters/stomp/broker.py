@@ -1,7 +1,5 @@
 """The options that lead to a broker, connecting to it, and the headers in which Artemis and Classic differ."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator, Mapping

@@ -1,7 +1,5 @@
 """One STOMP connection: the login, receipts, subscriptions and heart-beats. It never connects again by itself."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections import deque

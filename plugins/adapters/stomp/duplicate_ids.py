@@ -8,8 +8,6 @@ its own, since it does not know which ids of other nodes were refused.
 A transaction would take the id back, but Artemis keeps a session for each one until the connection ends.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from secrets import token_hex

@@ -1,7 +1,5 @@
 """The frames of STOMP 1.2. This module does no I/O."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import Final

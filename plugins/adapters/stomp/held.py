@@ -1,7 +1,5 @@
 """The checkpoint of the source, and the messages that it leaves at the broker because it cannot read them."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from esb_plugins.adapters.stomp.frames import Frame

@@ -4,8 +4,6 @@ Begin with framing.py, which defines where a message ends. receiving.py and send
 serial.py declare the components, and `astm/` has the protocol of laboratory analysers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The options `frame`, `ack` and `nak`, and the bytes that they stand for."""
 
-from __future__ import annotations
-
 import re
 from typing import Any, Final, Literal
 

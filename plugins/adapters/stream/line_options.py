@@ -1,7 +1,5 @@
 """The options that the source and the target `serial` have in common."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from esb_plugins.adapters.stream.framing import Dialect, Frame, FrameName, read_dialect

@@ -1,7 +1,5 @@
 """Handles a received frame: stores the message, and responds if the dialect has responses."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import Final

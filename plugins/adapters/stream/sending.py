@@ -1,7 +1,5 @@
 """Sends a delivery as one frame, and waits for the response if the dialect has one."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import Final, Literal

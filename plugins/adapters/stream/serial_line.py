@@ -1,7 +1,5 @@
 """Opens a serial device as a `Connection`."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

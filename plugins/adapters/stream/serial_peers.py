@@ -1,7 +1,5 @@
 """Stand-ins for a device, on a pseudo-terminal."""
 
-from __future__ import annotations
-
 import asyncio
 import fcntl
 import os

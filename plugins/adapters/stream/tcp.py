@@ -1,7 +1,5 @@
 """The source and the target `tcp`."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from functools import partial

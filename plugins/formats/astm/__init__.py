@@ -3,8 +3,6 @@
 Begin with `AstmCodec` here. `reader` builds the tree, `writer` the text, and `delimiters` converts one field.
 """
 
-from __future__ import annotations
-
 import codecs
 from collections.abc import Iterable, Iterator
 from contextlib import AbstractAsyncContextManager, nullcontext

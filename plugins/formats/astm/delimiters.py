@@ -1,7 +1,5 @@
 """The delimiters of a message, and the text of one field: repetitions, components and escapes."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from contextlib import suppress

@@ -1,8 +1,6 @@
 """Reads records into a tree: each record is a map of its fields by number, with the records below it by their letter.
 The key `at` is the number of its line, or 0 for a patient or an order that the sender has left out."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple

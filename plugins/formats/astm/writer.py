@@ -1,7 +1,5 @@
 """Writes the records of a tree. A field that has its old value is written with its old text."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple

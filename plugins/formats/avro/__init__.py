@@ -4,8 +4,6 @@ Dates and times are texts in the tree, decimals are exact. `codec` reads and wri
 blocks, `schemas` checks schemas, `trees` and `values` convert values. Begin with `AvroCodec` in `codec`.
 """
 
-from __future__ import annotations
-
 from contextlib import AbstractAsyncContextManager, nullcontext
 from pathlib import Path
 from typing import Any

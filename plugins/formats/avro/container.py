@@ -1,7 +1,5 @@
 """Reads and writes Avro's container files. Reads block by block in constant memory, and limits the unpacked size."""
 
-from __future__ import annotations
-
 import bz2
 import lzma
 import zlib

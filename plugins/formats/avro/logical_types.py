@@ -6,8 +6,6 @@ other users of the library are not affected. They also mark the values whose mea
 branches of unions, and the types of Kafka Connect.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Mapping
 from contextvars import ContextVar

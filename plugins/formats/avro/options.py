@@ -1,7 +1,5 @@
 """The options of the codec `avro`."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from esb_plugins.formats.value_forms import TypedOptions

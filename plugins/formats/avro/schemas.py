@@ -1,7 +1,5 @@
 """Parses Avro schemas. Checks them first, because a schema in a received file is untrusted input to the library."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

@@ -5,8 +5,6 @@ It supports EBCDIC code pages, zoned, packed and binary numbers, REDEFINES and O
 Begin with `codec`.
 """
 
-from __future__ import annotations
-
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Reads and writes a document of COBOL records."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from pathlib import Path

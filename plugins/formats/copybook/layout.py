@@ -1,7 +1,5 @@
 """Parses a COBOL copybook into its items: names, sizes, signs, repetitions and redefinitions."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter, deque
 from collections.abc import Iterator, Sequence

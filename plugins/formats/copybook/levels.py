@@ -1,7 +1,5 @@
 """Chooses the 01 level of each record, for files with several kinds of records."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Reads and writes the numbers of COBOL: zoned, packed and binary, without loss."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any, Final, Literal
 

@@ -1,7 +1,5 @@
 """The options of the codec `copybook`."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Reads and writes records by their copybook. Every error names the field, and the byte when reading."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress

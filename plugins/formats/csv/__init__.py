@@ -18,8 +18,6 @@ The other modules have one topic each:
 - A user has corrected rejected rows and put them back: `returned_rows.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from copy import copy

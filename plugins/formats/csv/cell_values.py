@@ -1,7 +1,5 @@
 """Gives the cells of CSV their declared types and their decimal mark, by row or for a block of rows."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from decimal import Decimal
 from typing import Any

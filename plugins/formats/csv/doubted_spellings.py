@@ -5,8 +5,6 @@ country in which `1,250` is a fraction, and `03/04/2027` is in April. Tabs and b
 stored row is checked again whenever it is read, so its doubt ends once the options are corrected.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Any, Final

@@ -4,8 +4,6 @@ A stored part is the header and one row, in the delimiter of their file. That ke
 read again. Its header shows the delimiter without the configuration, which may have changed by then.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Iterator, Sequence

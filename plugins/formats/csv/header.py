@@ -3,8 +3,6 @@
 Each check raises DecodeError. The argument `first` always has the first records below the header, as a sample.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections import Counter

@@ -4,8 +4,6 @@ A spreadsheet fills all lines up to the longest one. So `nut,12,50` is as long a
 sign of the shift is that the other rows leave the last column empty.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from array import array

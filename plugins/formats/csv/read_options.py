@@ -1,7 +1,5 @@
 """The options with which CSV is read."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Examines the records of a CSV file before they become rows: their faults, their quotes and their names."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import chain, islice
 

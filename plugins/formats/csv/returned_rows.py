@@ -4,8 +4,6 @@ The file adapter has added the columns `line` and `reason`, and an apostrophe be
 and the foot of the first file are missing. A spreadsheet can have changed the delimiter and the encoding.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from itertools import islice

@@ -3,8 +3,6 @@
 Begin with `RowReader.blocks`. `_make_row` has the rules for a row, and `_rows_of_block` is the fast way for many.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The rows that the reader of CSV yields."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 

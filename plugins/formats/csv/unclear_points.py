@@ -4,8 +4,6 @@ This concerns only a file with commas as delimiters and without the option `deci
 other delimiter, and in a workbook, such a number is always refused.
 """
 
-from __future__ import annotations
-
 import re
 from array import array
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The function `ediAck`: the result of a CONTRL, 997, 999 or TA1, in one shape."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

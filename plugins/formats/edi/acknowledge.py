@@ -5,8 +5,6 @@ alone, and a faulty group or interchange rejects the whole body. The codes are f
 716, 718 and I18 (X12).
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime, tzinfo

@@ -4,8 +4,6 @@ A body is `{"messages": [...], "faults": [...]}`. Each message has the fields of
 with the fields of its envelopes, and `segments`. So a part of a split is complete by itself.
 """
 
-from __future__ import annotations
-
 from codecs import BOM_UTF8
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime, tzinfo

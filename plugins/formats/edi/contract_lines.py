@@ -1,7 +1,5 @@
 """Finds the segments and values to which a line of a field list applies, such as `"LIN.QTY[21].1.2"`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The control numbers of interchanges and groups: the counter of each, and their replacement in written bytes."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final

@@ -1,8 +1,6 @@
 """The paths of `set` and `remove` in a message, such as `body.NAD[BY].2.1`, `body.LIN[*].QTY[21].1.2` or
 `body.BGM.after`. Any other path names a field of the tree, as in other formats."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from operator import is_

@@ -1,7 +1,5 @@
 """The hierarchy of a message: each HL of X12, and each CPS of EDIFACT, has a number and names its parent."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Final
 

@@ -3,8 +3,6 @@
 esb has no directories of messages. The lists here have only the loops that end alike in all common messages.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final
 

@@ -3,8 +3,6 @@
 A loop is a list or an object of segments and inner loops. An HL is the parent of the HL in the inner loops of its own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any

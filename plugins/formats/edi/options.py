@@ -1,7 +1,5 @@
 """The options of the EDI formats and of the step `acknowledge`."""
 
-from __future__ import annotations
-
 import codecs
 import re
 from collections.abc import Mapping

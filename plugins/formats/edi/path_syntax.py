@@ -1,7 +1,5 @@
 """Reads a path such as `NAD[BY].2.1` or `LIN[2].QTY[21].1.2`."""
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from typing import Final, NamedTuple

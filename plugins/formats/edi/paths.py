@@ -3,8 +3,6 @@
 Each searches a body with one message, a message, a loop, a list of segments or one segment.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from decimal import Decimal

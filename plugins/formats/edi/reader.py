@@ -1,7 +1,5 @@
 """Puts segments into their envelopes, and checks each foot against the content."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Final

@@ -1,7 +1,5 @@
 """Matches sent interchanges with their CONTRL, 997, 999 or TA1: the keys of both sides, and the target `reconcile`."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Mapping
 from hashlib import sha256

@@ -1,7 +1,5 @@
 """Turns the findings of a contract into the segments of a rejection: AK3 and AK4, IK3 and IK4, or UCS and UCD."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import groupby, islice
 from typing import Final, NamedTuple

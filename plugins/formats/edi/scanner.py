@@ -3,8 +3,6 @@
 The bytes are held as ISO-8859-1, one character for each byte. A segment is decoded when its end is found.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache

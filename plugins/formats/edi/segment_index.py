@@ -4,8 +4,6 @@ A map calls a function once for each line, often on the whole message. Without t
 square of the lines.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from typing import Any, Final, TypeVar
 

@@ -3,8 +3,6 @@
 A segment is a list: its tag, then its elements. An element is a text, a list of components, or `{"repeats": [...]}`.
 """
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from typing import Any, Final

@@ -4,8 +4,6 @@ The tree lacks details: blanks and line ends, needless release characters, leadi
 the new tree are both written; where these two agree, the bytes of the original count.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict, deque
 from collections.abc import Hashable, Sequence

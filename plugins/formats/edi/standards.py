@@ -1,7 +1,5 @@
 """The differences between EDIFACT (ISO 9735) and X12 (X12.5, X12.6): the segments of envelopes, and the separators."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from functools import cached_property

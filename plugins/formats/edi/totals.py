@@ -1,7 +1,5 @@
 """The control totals of a message: CTT of X12 and CNT of EDIFACT."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from decimal import Decimal, localcontext
 from functools import partial

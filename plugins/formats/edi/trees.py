@@ -4,8 +4,6 @@ A node is `{"level": CODE, "segments": [...], "children": [...]}`. The nodes of 
 as its segments under a name such as `subscriber`. Nodes are plain trees, so they can be split, stored and written.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Sequence
 from typing import Any, Final

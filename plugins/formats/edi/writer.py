@@ -1,7 +1,5 @@
 """Writes a tree as interchanges. Feet are not in the tree: their counts and references are made here."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import UTC, tzinfo

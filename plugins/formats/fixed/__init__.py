@@ -4,8 +4,6 @@ Values are texts and exact numbers. A value that does not fit is refused, not cu
 `records` divides a file, `lines` reads and writes one line, `foot` has the trailer. Begin with `FixedCodec` here.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager, nullcontext
 from itertools import chain, islice

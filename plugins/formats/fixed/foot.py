@@ -1,7 +1,5 @@
 """Separates the last records of a file from its rows, and checks that they are its trailer."""
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final

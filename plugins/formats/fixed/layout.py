@@ -1,7 +1,5 @@
 """Reads the layout of a fixed-width file: names and widths of its fields, from a TOML file beside the configuration."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any, Literal
 

@@ -1,7 +1,5 @@
 """Reads and writes one line of fixed width without loss. Errors name the line or the row, and the field."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from datetime import date

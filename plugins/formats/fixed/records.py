@@ -1,8 +1,6 @@
 """Divides a stream into records: lines, or pieces of one width. Each record is decoded alone, so that a wrong byte
 spoils only its own record."""
 
-from __future__ import annotations
-
 from codecs import BOM_UTF8
 from collections.abc import Iterable, Iterator
 from functools import partial

@@ -1,7 +1,5 @@
 """The codec `form`: the fields of an HTML form. `reader` reads both kinds of forms, `writer` writes them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any, Final, Literal

@@ -1,7 +1,5 @@
 """Reads HTML forms: the bodies of `multipart/form-data` and `application/x-www-form-urlencoded`. Pure functions."""
 
-from __future__ import annotations
-
 import re
 from base64 import b64encode
 from codecs import BOM_UTF8

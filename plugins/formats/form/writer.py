@@ -1,8 +1,6 @@
 """Writes HTML forms: `application/x-www-form-urlencoded` and `multipart/form-data` (RFC 7578). Pure functions that
 raise EncodeError."""
 
-from __future__ import annotations
-
 import re
 from base64 import b64decode
 from collections.abc import Iterator, Mapping, Sequence

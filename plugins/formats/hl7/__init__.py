@@ -4,8 +4,6 @@ Begin with `Hl7Codec` here, then `trees`. `blocks` and `separators` divide the t
 convert it. `receiver` and `sender` have the rules of acknowledgements for an adapter such as `mllp`.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence

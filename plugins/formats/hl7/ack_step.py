@@ -1,7 +1,5 @@
 """The step `hl7_ack`: makes the acknowledgement of a message the reply to its sender."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext

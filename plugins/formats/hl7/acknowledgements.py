@@ -1,7 +1,5 @@
 """Builds and reads acknowledgements (HL7 v2.5.1, chapter 2: 2.9 for the rules, 2.15 for MSA and ERR)."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Sequence

@@ -1,8 +1,6 @@
 """Divides the bytes of a body into blocks, and a block into lines. A block is a message, or one segment of an
 envelope (FHS, BHS, BTS, FTS). All bytes are kept, so that a block can be written again as it came."""
 
-from __future__ import annotations
-
 import codecs
 import re
 import sys

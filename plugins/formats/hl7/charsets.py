@@ -1,7 +1,5 @@
 """Chooses the encoding of a message by its MSH-18. The names are from HL7 table 0211."""
 
-from __future__ import annotations
-
 import codecs
 import re
 from contextlib import suppress

@@ -1,8 +1,6 @@
 """The paths of `set` and `remove` in the tree of a message: names of fields as in `hl7()`, and `Z*` for several
 segments."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from difflib import get_close_matches

@@ -4,8 +4,6 @@ The head of a group has the members of the group as keys beside the numbers of i
 has only members.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase
 from typing import Any

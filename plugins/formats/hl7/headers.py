@@ -1,8 +1,6 @@
 """The MSH of a message, read without the rest of it. Fields stay as they are written, one character for each byte, so
 that an answer repeats them exactly in any charset."""
 
-from __future__ import annotations
-
 import re
 from hashlib import sha256
 from typing import Any, ClassVar, Final

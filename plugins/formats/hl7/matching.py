@@ -1,8 +1,6 @@
 """Finds the group of each segment of a message. No message is refused: a segment out of place joins the nearest group
 that has its name, and one that the structure lacks joins the group before it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple
 

@@ -1,8 +1,6 @@
 """The names of fields and components: those of HL7 v2.5.1 in lower case, from hl7apy, and shorter ones for the leading
 fields of common segments. The short names do not load hl7apy. A colon gives their data type."""
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from typing import Any, Final

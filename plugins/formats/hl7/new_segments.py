@@ -1,7 +1,5 @@
 """Finds the place of segments that have no position and are not members of another segment."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import chain
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The memory of the codec: the bytes and the tree of a read, from which unchanged fields take their old text."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import cached_property
 from typing import Any

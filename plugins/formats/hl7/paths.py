@@ -1,7 +1,5 @@
 """The function `hl7(body, "PID-5.1")` of expressions."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from difflib import get_close_matches

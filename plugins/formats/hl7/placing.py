@@ -5,8 +5,6 @@ structure of the message has it. The members of a segment are written with it. A
 groups is refused.
 """
 
-from __future__ import annotations
-
 import heapq
 import re
 from collections.abc import Iterator, Mapping, Sequence

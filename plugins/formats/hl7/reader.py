@@ -1,7 +1,5 @@
 """Reads ER7, the form of HL7 v2 with separators: one message, several, or a batch with its envelope."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice, repeat
 from typing import Any, Final

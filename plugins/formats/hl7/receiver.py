@@ -1,7 +1,5 @@
 """The receiving side of HL7: decides which messages are stored and which acknowledgements are sent. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from decimal import Decimal

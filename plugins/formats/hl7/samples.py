@@ -1,7 +1,5 @@
 """A message, and stand-ins for the other side of MLLP, with which `esb plugin check` tries the components."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from esb_plugins.formats.hl7.acknowledgements import Hl7Acknowledgement, acknowledge

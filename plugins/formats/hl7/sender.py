@@ -1,7 +1,5 @@
 """The sending side of HL7: prepares the message and interprets the acknowledgements. No I/O."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The separators of a message, and the text of one field: repetitions, components, subcomponents and escapes."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import suppress

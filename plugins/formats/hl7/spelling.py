@@ -8,8 +8,6 @@ entry has no character of its text, so that nothing remains of a field that is r
 A read with `exact` also notes separators after which nothing follows: `5:-^-^^` for a field, `end:30` for the segment.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping
 from operator import is_

@@ -4,8 +4,6 @@ A group that can repeat is named by one of its segments, its head, because the s
 between versions. The members of a group that cannot repeat count as members of the group around it.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """The times of HL7, `YYYY[MM[DD[HH[MM[SS[.SSSS]]]]]][+ZZZZ]`, as functions of expressions."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from contextlib import suppress

@@ -1,8 +1,6 @@
 """The tree of a message: segments by name, fields by number. The key `at` of a segment is its position, so that the
 order of the segments stays known wherever the tree goes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from math import inf
 from operator import itemgetter

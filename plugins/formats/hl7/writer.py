@@ -4,8 +4,6 @@ Where the read has left a snapshot, only the fields that differ from it are look
 identities: a tree may have been copied, or changed in place.
 """
 
-from __future__ import annotations
-
 import codecs
 import re
 from collections import defaultdict, deque

@@ -1,8 +1,6 @@
 """HL7 v2 as XML. Writes `<HL7Message><PID><PID.5><PID.5.1>`. Also reads the form of the standard (v2.xml), which has
 groups around segments and names components by their data type: `<PID.5><XPN.1>`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Final

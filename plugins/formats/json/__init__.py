@@ -10,8 +10,6 @@ Duplicate keys, NaN, half surrogate pairs and too deep nesting are errors. Read 
 4. `array_items.py`: streams the items of an array, for a split.
 """
 
-from __future__ import annotations
-
 from codecs import BOM_UTF8
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractAsyncContextManager, nullcontext

@@ -3,8 +3,6 @@
 Begin with `ArrayItems.parts`.
 """
 
-from __future__ import annotations
-
 import codecs
 import re
 from collections import deque

@@ -1,7 +1,5 @@
 """Locates faults in a JSON text: line, byte offset and field path. Runs only after a parser has refused the text."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Checks how deep a JSON text nests, without parsing it. The recursive parser could overflow the stack."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from itertools import accumulate

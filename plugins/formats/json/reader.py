@@ -3,8 +3,6 @@
 Begin with `Reader.read_spelled`.
 """
 
-from __future__ import annotations
-
 import codecs
 import json
 import re

@@ -4,8 +4,6 @@ It copies only the containers that change, and keeps track of no paths. For any 
 writer then walks that tree again, to convert it or to name its fault.
 """
 
-from __future__ import annotations
-
 from datetime import date, timedelta
 from decimal import Decimal
 from itertools import chain

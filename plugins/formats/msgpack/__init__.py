@@ -4,8 +4,6 @@ It refuses values that a plain tree, or MessagePack, cannot hold exactly. `reade
 list items, are here in `MsgpackCodec`.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractAsyncContextManager, nullcontext

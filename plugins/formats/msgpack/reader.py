@@ -1,7 +1,5 @@
 """Reads MessagePack into a plain tree without loss. Keys must be unique texts. Errors name the byte and the field."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime, timedelta

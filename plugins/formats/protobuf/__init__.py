@@ -4,8 +4,6 @@
 would drop or cut off. Begin with `ProtobufCodec` in `codec`.
 """
 
-from __future__ import annotations
-
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The messages in which Confluent's converter for Kafka Connect sends decimals, dates and times."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from datetime import date
 from decimal import Decimal

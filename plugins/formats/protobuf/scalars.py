@@ -1,7 +1,5 @@
 """The names of Protobuf's well-known types, and the conversion of timestamps and durations from and to texts."""
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, datetime, timedelta
 from typing import Final

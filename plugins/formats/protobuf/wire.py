@@ -1,7 +1,5 @@
 """Walks the bytes of a message, to find the values that the library drops or cuts off without an error."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Any, Final
 

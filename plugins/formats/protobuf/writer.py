@@ -1,7 +1,5 @@
 """Writes a tree as a message. A value that its field cannot hold exactly is refused."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from datetime import date, datetime, time, timedelta, tzinfo

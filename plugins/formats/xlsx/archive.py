@@ -1,7 +1,5 @@
 """The ZIP archive of a workbook. Its XML files are parsed as streams, within limits."""
 
-from __future__ import annotations
-
 import posixpath
 import zlib
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """The value of a cell. A cell stores a date or a postcode as a number; its number format says which it is."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from datetime import datetime, time, timedelta

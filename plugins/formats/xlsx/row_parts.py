@@ -3,8 +3,6 @@
 A part is a JSON object, which is small and can be edited in the quarantine. A faulty cell is an object in it.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from decimal import Decimal

@@ -4,8 +4,6 @@ The cells are replaced in the XML of the sheet, because a library that loads and
 the saved values of its formulas.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from contextlib import ExitStack

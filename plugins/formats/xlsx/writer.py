@@ -1,7 +1,5 @@
 """Writes rows as a workbook. A text is always a text, and a value that a cell would change is refused."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from datetime import date, datetime, time, timedelta, tzinfo

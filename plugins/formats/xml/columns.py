@@ -3,8 +3,6 @@
 A column has the values of one key. Its name and its types are checked once for all objects with the same keys.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final

@@ -3,8 +3,6 @@
 Begin with `Editor.write`. `ParsedDocument` is the memory of the original that it gets.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterator, Mapping, Sequence

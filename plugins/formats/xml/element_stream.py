@@ -1,7 +1,5 @@
 """Streams the elements at a path in constant memory: elements are removed from the tree once they are read."""
 
-from __future__ import annotations
-
 import codecs
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator

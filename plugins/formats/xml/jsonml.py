@@ -1,7 +1,5 @@
 """Reads XML as JsonML, which keeps order and mixed text: every element is a list `[name, {attributes}, content...]`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

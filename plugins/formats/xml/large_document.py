@@ -1,8 +1,6 @@
 """Reads a large document chunk by chunk. Parsed elements need four times the memory of their tree, so each is freed
 as soon as it is in the tree."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from esb_plugins.formats.xml.parser import (

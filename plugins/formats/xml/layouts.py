@@ -1,7 +1,5 @@
 """The roles that the keys of an object have in written XML."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final
 

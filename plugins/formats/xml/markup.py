@@ -1,7 +1,5 @@
 """Applies the options `cdata` and `empty` to the text of a written document, whether it is new or edited."""
 
-from __future__ import annotations
-
 import html
 import re
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Finds the details of an original document that a plain tree lacks: its namespaces, comments and order."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping
 from itertools import groupby

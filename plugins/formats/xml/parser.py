@@ -6,8 +6,6 @@ from another thread takes over the dictionary of that thread. A stylesheet write
 has compiled it, and has one log of errors for all its calls.
 """
 
-from __future__ import annotations
-
 import codecs
 import re
 import threading

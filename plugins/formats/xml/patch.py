@@ -1,7 +1,5 @@
 """Applies the changes of a tree to its original document. Everything that did not change stays, with its comments."""
 
-from __future__ import annotations
-
 import marshal
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass

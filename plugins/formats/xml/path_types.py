@@ -1,7 +1,5 @@
 """The option `types` of the codec as a tree of paths."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from esb import FieldType

@@ -6,8 +6,6 @@ to Structs, which msgspec turns into dicts. So hardly any Python code runs for a
 Read `Shape`, then `ShapePattern`, then `_ElementRun`.
 """
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections import Counter

@@ -10,8 +10,6 @@ The reader learns the shapes of the documents that it reads tag by tag. A docume
 of a pattern's trees are compared with those of `parser` and `reader`.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Iterator, Mapping

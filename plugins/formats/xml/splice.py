@@ -1,8 +1,6 @@
 """Puts changed texts and attribute values into the text of their original document, without parsing it. Any other
 change is left to `patch`, which gives the same content."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The keys of elements and attributes in a plain tree."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 from typing import Final

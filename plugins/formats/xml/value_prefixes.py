@@ -1,7 +1,5 @@
 """Declares the namespace prefixes that the values of written XML use."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from typing import Final

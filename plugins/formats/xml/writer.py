@@ -1,7 +1,5 @@
 """Writes a plain tree as XML. Refuses values that XML cannot hold without loss."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress

@@ -3,8 +3,6 @@
 The writer uses `NewNames` for a new document, and `OriginNames` for a tree that was read from XML.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The texts of values in written XML."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from datetime import date

@@ -1,8 +1,6 @@
 """The function `xpath("...")` of expressions: reads values from XML without decoding it, with the configured
 prefixes."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from decimal import Decimal
 from typing import Any, Final

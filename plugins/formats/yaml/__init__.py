@@ -4,8 +4,6 @@
 reads, `writer` writes. Begin with `YamlCodec` here.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractAsyncContextManager, nullcontext

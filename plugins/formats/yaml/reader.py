@@ -1,7 +1,5 @@
 """Reads YAML 1.2 into a plain tree. It uses only the events of the library, so that no document can create objects."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from decimal import Decimal

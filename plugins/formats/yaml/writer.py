@@ -1,7 +1,5 @@
 """Writes a plain tree as YAML that readers of YAML 1.1 and 1.2 understand in the same way."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from datetime import date, timedelta

@@ -4,8 +4,6 @@ Begin with incoming.py and outgoing.py. keyring.py imports the keys into a home 
 armor.py and packets.py find the parts of a body that gpg leaves out.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterable, Iterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Finds the parts of an armored body that gpg silently leaves out (RFC 4880, 6.2 and 7)."""
 
-from __future__ import annotations
-
 import re
 from functools import partial
 from typing import IO, Final, Literal

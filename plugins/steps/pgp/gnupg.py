@@ -1,7 +1,5 @@
 """Runs gpg in a temporary home, without the user's keys and options and without a network."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """The keys of one step. They are imported at their first use, and again when a secret has changed."""
 
-from __future__ import annotations
-
 import math
 import threading
 import time

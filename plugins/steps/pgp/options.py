@@ -1,7 +1,5 @@
 """The options of the OpenPGP steps. A secret has one key or several, as `gpg --armor` exports them."""
 
-from __future__ import annotations
-
 from esb_plugins.steps.pgp.keyring import KeyUse
 from msgspec import Struct
 

@@ -1,7 +1,5 @@
 """The steps `pgp_encrypt` and `pgp_sign`."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Sequence
 from contextlib import suppress

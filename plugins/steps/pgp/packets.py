@@ -1,7 +1,5 @@
 """Reads the packets of a message that gpg has accepted (RFC 4880, 4.2), to find the bytes that it has left out."""
 
-from __future__ import annotations
-
 import bz2
 import re
 import zlib

@@ -1,8 +1,6 @@
 """Decides by the status lines of gpg whether its output may be used. The exit code is not enough: it is 0 for a body
 that is not signed or not encrypted, and for a signature by a revoked key."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final
 

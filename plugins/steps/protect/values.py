@@ -4,8 +4,6 @@ Tokens and ciphertexts are AES-256-SIV (RFC 5297), which stays safe when a nonce
 plain byte is the type of the value.
 """
 
-from __future__ import annotations
-
 import hmac
 import re
 from base64 import urlsafe_b64decode, urlsafe_b64encode

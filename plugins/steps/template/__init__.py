@@ -1,7 +1,5 @@
 """The step `template`: makes a text or a whole message from a template. `formats.py` escapes the values."""
 
-from __future__ import annotations
-
 import codecs
 import re
 from collections.abc import Iterable, Sequence

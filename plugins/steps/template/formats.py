@@ -1,7 +1,5 @@
 """The formats of the step `template`. Each follows the literal text to escape a value for its place."""
 
-from __future__ import annotations
-
 import html
 import json
 import re

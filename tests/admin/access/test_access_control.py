@@ -1,7 +1,5 @@
 """A running bus gives no secret away, and no sender or plugin file can forge a header, a log line or code."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shutil

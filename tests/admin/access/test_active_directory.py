@@ -1,7 +1,5 @@
 """Logins and searches at a real domain controller, which is Samba. All tests share one domain."""
 
-from __future__ import annotations
-
 import json
 import re
 import socket

@@ -1,7 +1,5 @@
 """Classified fields are hidden in every output. Unmasking needs the right and is recorded."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import json

@@ -1,7 +1,5 @@
 """The recipes of the manual, with a provider that behaves as the documents of Entra ID and AD FS describe."""
 
-from __future__ import annotations
-
 import re
 from contextlib import asynccontextmanager
 

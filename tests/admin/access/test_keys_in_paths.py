@@ -1,7 +1,5 @@
 """A key of a message can be a value. A user without the right to payloads gets only those that the configuration has."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """People sign in at a directory, which is Debian's slapd, and their groups give them rights."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from base64 import b64encode

@@ -1,8 +1,6 @@
 """No command, page, admin route, log line or metric shows a hidden value. The commands and the routes are those of the
 product: a new one is read too, or fails here until it has its arguments."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

@@ -1,7 +1,5 @@
 """People sign in at a provider of OpenID Connect, and their groups give them rights."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A reason that the configuration gives has no value of a message, so it needs no right to payloads."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

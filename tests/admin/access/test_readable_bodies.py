@@ -1,7 +1,5 @@
 """A field that the contract of one route hides locks no text of another route, unless that text may have it."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

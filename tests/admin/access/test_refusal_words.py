@@ -1,7 +1,5 @@
 """The words of a target stay with the held item, under the right to payloads. The log has code, status and target."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import sqlite3

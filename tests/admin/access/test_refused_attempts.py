@@ -1,7 +1,5 @@
 """Refused logins and refused requests are in the journal, and a flood of them is not."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 

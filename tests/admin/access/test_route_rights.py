@@ -1,7 +1,5 @@
 """Rights by route: every endpoint and page is tried with and without each right, on an own and on another route."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

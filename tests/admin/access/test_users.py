@@ -1,7 +1,5 @@
 """`[user.NAME]` from the commands that make it to a bus with workers behind TLS."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

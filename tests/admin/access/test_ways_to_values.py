@@ -1,8 +1,6 @@
 """Every way to a value passes the same rights. The requests are made from the routes of the application, so that a new
 endpoint or page is tried too; the hidden values are in `test_marked_values.py`."""
 
-from __future__ import annotations
-
 import json
 import logging
 import re

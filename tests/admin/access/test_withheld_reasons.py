@@ -1,7 +1,5 @@
 """A user without the right to payloads gets the code, the field and the rule of an error, and nothing of its text."""
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The admin API of a running bus: its socket, its OpenAPI document, its metrics and its page."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

@@ -1,7 +1,5 @@
 """The admin API against its own OpenAPI document: schemathesis asks a real process whatever the document allows."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """Merging the responses of several nodes: sums, missing nodes, and paging without gaps."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

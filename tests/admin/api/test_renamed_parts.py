@@ -1,7 +1,5 @@
 """After a rename the admin API and the page speak the new names, and change no text of a user or a partner."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import AsyncIterator

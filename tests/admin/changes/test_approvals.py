@@ -1,7 +1,5 @@
 """`[bus] approve`: a new configuration needs the signatures of several keys, or a visible emergency override."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from contextlib import closing

@@ -1,7 +1,5 @@
 """A configuration is recorded before it runs, and two concurrent changes get one answer each."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The watcher of the configuration polls when inotify is not available."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path

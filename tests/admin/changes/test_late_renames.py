@@ -1,7 +1,5 @@
 """A `was` that is missing or late, and would make a route forget its recent messages, is refused."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A plan says which position each source of a changed `from` gets."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A changed file is never unseen: not while it waits, not at a start, and not with `reload = "watch"`."""
 
-from __future__ import annotations
-
 import os
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """An update changes or names each waiting delivery with an old value, however the value has reached it."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """An edit in a browser changes the edited characters of a body, and no other byte."""
 
-from __future__ import annotations
-
 import codecs
 import random
 import re

@@ -1,7 +1,5 @@
 """The correction of a held delivery reaches its address, its order key and its business keys."""
 
-from __future__ import annotations
-
 import base64
 from contextlib import asynccontextmanager
 

@@ -1,7 +1,5 @@
 """The cause of a held item decides on its actions."""
 
-from __future__ import annotations
-
 from typing import get_args
 
 import pytest

@@ -1,7 +1,5 @@
 """A body that is a file of the store is whole in every replay, edit and release."""
 
-from __future__ import annotations
-
 import base64
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A bad CSV row becomes fields, and only the corrected cell changes."""
 
-from __future__ import annotations
-
 import csv
 import io
 

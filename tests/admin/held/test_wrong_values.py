@@ -1,7 +1,5 @@
 """The editor finds the place that an error is about, or none."""
 
-from __future__ import annotations
-
 import pytest
 
 from esb.admin.held.wrong_values import find_wrong_value

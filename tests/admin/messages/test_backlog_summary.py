@@ -1,7 +1,5 @@
 """The line of a target in `esb waiting` does not call deliveries sent that are still queued."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Traces, explanations, plans and replays see the request that a target builds."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

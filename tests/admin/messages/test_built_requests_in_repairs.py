@@ -1,7 +1,5 @@
 """Built requests after a release, an erasure and their retention, and those that cannot be shown whole."""
 
-from __future__ import annotations
-
 import base64
 import json
 from pathlib import Path

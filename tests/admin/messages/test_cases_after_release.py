@@ -1,7 +1,5 @@
 """The history of a released message shows the cases of the configuration that has decided on it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The parts that a source has left out stand in the journey of a message."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

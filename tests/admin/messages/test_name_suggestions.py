@@ -1,7 +1,5 @@
 """Commands suggest the right name for a wrong one, and `tail` follows new messages."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A search finds a message by whatever a person knows of it, and never by a hidden value."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A search that finds no key looks into the held messages, and the page leads from a hit to its editor."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

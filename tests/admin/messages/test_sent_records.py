@@ -1,7 +1,5 @@
 """Each delivery keeps what it sent and what was answered: without logins, masked, and as long as `retain` says."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from contextlib import closing

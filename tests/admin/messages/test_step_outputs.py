@@ -1,7 +1,5 @@
 """The output of each step, for a stored message and in the playground."""
 
-from __future__ import annotations
-
 import base64
 import json
 import logging

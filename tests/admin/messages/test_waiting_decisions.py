@@ -1,7 +1,5 @@
 """The explanation of a waiting delivery: from the pause of its target, its order key and its last attempt."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

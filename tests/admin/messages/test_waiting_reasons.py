@@ -1,7 +1,5 @@
 """`esb waiting` and `esb messages show` say in words why something waits, since when, until when, and what to do."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A user's reason changes nothing, even when it is one of the bus's own sentences."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """A backlog says when it will be empty, or that it does not shrink."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from pathlib import Path
 from zoneinfo import ZoneInfo

@@ -1,7 +1,5 @@
 """The status says when `concurrency` or `connections`, and nothing else, lets a backlog grow."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, nullcontext

@@ -1,7 +1,5 @@
 """A connection that is down is one problem and one alert. The page lists it, and a probe takes its name."""
 
-from __future__ import annotations
-
 import ast
 import json
 from collections.abc import AsyncIterator

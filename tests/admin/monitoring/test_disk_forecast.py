@@ -1,7 +1,5 @@
 """The forecast of when the disk of the store is full."""
 
-from __future__ import annotations
-
 import shutil
 from functools import partial
 

@@ -1,7 +1,5 @@
 """The metrics that the bus updates keep their names, labels and values."""
 
-from __future__ import annotations
-
 from prometheus_client import disable_created_metrics, enable_created_metrics
 
 from esb.admin.monitoring.metrics import Metrics, write_metrics

@@ -1,7 +1,5 @@
 """The first doubt that comes too late to hold its message makes a notice."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Sequence

@@ -1,7 +1,5 @@
 """The status, its exit code, `esb_problem`, the page and `problems = true` agree on whether a person is needed."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

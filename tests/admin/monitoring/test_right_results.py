@@ -1,7 +1,5 @@
 """A right result leaves the status green, also where esb has guessed."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from datetime import date

@@ -1,7 +1,5 @@
 """The lag of a source is in status, metrics, page and alerts, and is unknown when its broker does not give it."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import AsyncIterator

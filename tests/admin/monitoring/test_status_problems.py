@@ -1,7 +1,5 @@
 """The page, the metrics and `esb status` name the same problems, and the terminal names each of them once."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A wrong result stays a problem until the configuration is corrected or an operator acknowledges it."""
 
-from __future__ import annotations
-
 import re
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """One pause stops all sources, targets and lookups of a connection, apart from their own pauses."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from collections.abc import AsyncIterator

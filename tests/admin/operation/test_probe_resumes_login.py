@@ -1,7 +1,5 @@
 """A good probe lets all uses of its login continue (R17)."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """`esb sources` shows the positions and the lag of a broker's source, and sets it to an offset or a time."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager

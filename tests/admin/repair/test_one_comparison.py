@@ -1,7 +1,5 @@
 """Each command that repairs runs the earlier steps again, and a repair can be repaired."""
 
-from __future__ import annotations
-
 import base64
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Random corrections sort, number, filter and swap the rows and documents of an order, and then it is repaired."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Corrected rows are told from rows that have moved."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

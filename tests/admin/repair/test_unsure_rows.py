@@ -1,7 +1,5 @@
 """A repair that cannot tell which corrected row replaces a stored one holds it, asks, or names it."""
 
-from __future__ import annotations
-
 import base64
 import re
 from pathlib import Path

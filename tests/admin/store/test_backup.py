@@ -1,7 +1,5 @@
 """A copy of the store and the way back: whole or not there, another generation, and held until a person agrees (R29)."""
 
-from __future__ import annotations
-
 import hashlib
 from pathlib import Path
 

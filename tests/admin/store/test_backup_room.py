@@ -1,7 +1,5 @@
 """A backup leaves room for the bus and keeps the last good copy. Its failure is a problem until one succeeds."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Held items: listing, grouping, release, resend, edit and discard."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A column is found in any letter case, wherever the configuration names it."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Avro schemas as contracts: validation, and the compatibility of versions."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

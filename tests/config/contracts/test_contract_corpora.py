@@ -1,7 +1,5 @@
 """Contracts against documents of other people's making: UBL and ISO 20022."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The quick verdict of a field list is that of its findings, for every value and every format."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from pathlib import Path
 from typing import Any

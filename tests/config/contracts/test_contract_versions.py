@@ -1,7 +1,5 @@
 """Versions of a contract: breaking changes by field, samples, promises of compatibility, and end dates."""
 
-from __future__ import annotations
-
 import json
 from datetime import date
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Contracts: every finding with its field path; nothing outside the folder is read; verdicts as others have them."""
 
-from __future__ import annotations
-
 import json
 from datetime import date
 from decimal import Decimal

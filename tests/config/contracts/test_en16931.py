@@ -1,7 +1,5 @@
 """The examples of EN 16931, and changed ones, get the verdicts of its rules, which the package factur-x carries."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Field lists: all findings of a message with their paths, and errors of the list with their lines."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from pathlib import Path
 from typing import Any

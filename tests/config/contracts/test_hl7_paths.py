@@ -1,7 +1,5 @@
 """A field list names HL7 fields by number or name, and gives the same verdict for one repetition as for two."""
 
-from __future__ import annotations
-
 import logging
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A schema of an OpenAPI document is a contract, by the rules of the version that the document says."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A schema is never checked by the rules of another version of its language without a word."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """`.proto` files as contracts: validation, and the compatibility of versions."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

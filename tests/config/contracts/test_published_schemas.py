@@ -1,7 +1,5 @@
 """Schemas load as they are published, with their folders. Most layouts are from bug reports of other products."""
 
-from __future__ import annotations
-
 import gc
 import json
 import shutil

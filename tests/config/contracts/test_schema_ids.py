@@ -1,7 +1,5 @@
 """A set of JSON Schemas whose files name each other by relative ids loads as it is published."""
 
-from __future__ import annotations
-
 import json
 from functools import partial
 from pathlib import Path

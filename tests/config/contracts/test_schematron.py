@@ -1,7 +1,5 @@
 """Schematron as a contract: its source in both bindings, and its compiled form."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Versions are compared by pairs of types, however many paths lead to them."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

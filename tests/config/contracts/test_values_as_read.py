@@ -1,7 +1,5 @@
 """A field list reads a value as the route does: its decimal mark, its date format and the names of its columns."""
 
-from __future__ import annotations
-
 import logging
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Each shipped source and target has a row that says what `esb check` asks about duplicates and losses."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A line with two meanings gets a warning, and each way to say what is meant ends it."""
 
-from __future__ import annotations
-
 import pytest
 from support.small_configs import HEAD, found
 

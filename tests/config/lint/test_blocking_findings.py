@@ -1,7 +1,5 @@
 """Each blocking finding stops a new configuration, and each answer that it offers ends it."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The check follows the state of the body through a route and reports steps that cannot work on it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

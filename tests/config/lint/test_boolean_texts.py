@@ -1,7 +1,5 @@
 """`esb check` warns of a declared boolean that leaves as a string (W446), and its advice gives a real boolean."""
 
-from __future__ import annotations
-
 import json
 import re
 from datetime import date

@@ -1,7 +1,5 @@
 """The check reports calls of routes and replies that cannot work."""
 
-from __future__ import annotations
-
 import pytest
 from support.small_configs import BEGIN, errors
 

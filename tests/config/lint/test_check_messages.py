@@ -1,7 +1,5 @@
 """`esb check` names what would go wrong silently, and does not warn of what cannot happen."""
 
-from __future__ import annotations
-
 import pytest
 from support.dry_runs import HEAD, dry_bodies, run_command
 

@@ -1,7 +1,5 @@
 """The check compares the output of a route with the contracts of its targets and of the routes after it."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A placeholder in two braces, as other products write it, stops a configuration. Literal braces do not."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

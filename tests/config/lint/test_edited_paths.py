@@ -1,7 +1,5 @@
 """Warnings of paths that reach nothing, and of texts whose separators would be escaped."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """`esb check` names a field of `source`, `part`, `parent` or `var` that nothing gives to a route."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

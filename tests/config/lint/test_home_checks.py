@@ -1,7 +1,5 @@
 """Which routes remember, which belong together, and what a group without homes is told."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

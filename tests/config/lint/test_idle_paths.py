@@ -1,7 +1,5 @@
 """`esb check` warns of a path whose spelling matches nothing, and the spelling that it gives has the effect."""
 
-from __future__ import annotations
-
 import json
 import re
 import tomllib

@@ -1,7 +1,5 @@
 """Warnings of settings that do not have the effect that they seem to have."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """A file in `contracts` that another schema includes counts as used, whatever its kind and its encoding."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The rules of the check hold for steps within `cases`, `loop` and `use` too."""
 
-from __future__ import annotations
-
 import pytest
 from support.small_configs import BEGIN, found
 

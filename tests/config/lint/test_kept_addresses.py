@@ -1,7 +1,5 @@
 """The connections and queues that an environment leaves as they are."""
 
-from __future__ import annotations
-
 import pytest
 from support.small_configs import lint_messages, loaded
 

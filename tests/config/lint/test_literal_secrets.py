@@ -1,7 +1,5 @@
 """A key that is written into a `set` is refused like one in a URL."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

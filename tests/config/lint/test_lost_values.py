@@ -1,7 +1,5 @@
 """Warnings of expressions that lose a remainder, or hide a missing field."""
 
-from __future__ import annotations
-
 import pytest
 from support.small_configs import BEGIN, lint_messages
 

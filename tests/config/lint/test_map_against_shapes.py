@@ -1,7 +1,5 @@
 """Maps, `set`, cases and templates, held against the shape of their input and that of their recipient."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`esb check` asks where a message waits in a route at which the order of its target has not begun."""
 
-from __future__ import annotations
-
 import re
 from datetime import date
 

@@ -1,7 +1,5 @@
 """Warnings of routes that deliver less than they seem to."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

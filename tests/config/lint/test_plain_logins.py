@@ -1,7 +1,5 @@
 """One rule covers each login that would go to another machine without TLS. Nothing here opens a connection."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from pathlib import Path

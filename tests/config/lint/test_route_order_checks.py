@@ -1,7 +1,5 @@
 """`esb check` says where a route ends an order, and where its own `order_by` cannot hold."""
 
-from __future__ import annotations
-
 import re
 from datetime import date
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`esb check` names a secret's name wherever its letters would be used."""
 
-from __future__ import annotations
-
 import tomllib
 from types import UnionType
 from typing import get_args, get_origin

@@ -1,7 +1,5 @@
 """`order_by = "all"` and `"none"`, and the warning of a target whose receiver relies on order."""
 
-from __future__ import annotations
-
 import pytest
 from support.small_configs import HEAD, lint_messages
 

@@ -1,7 +1,5 @@
 """The checks of a target hold also where a step taps or asks it. They shorten no retention there."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A time without an offset is in the zone of the bus. Where a component has another zone, `esb check` asks."""
 
-from __future__ import annotations
-
 import pytest
 from support.small_configs import lint_messages, registry
 

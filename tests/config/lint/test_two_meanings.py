@@ -1,7 +1,5 @@
 """Warnings of expressions whose meaning changes when a field repeats."""
 
-from __future__ import annotations
-
 import pytest
 from support.small_configs import BEGIN, lint_messages
 

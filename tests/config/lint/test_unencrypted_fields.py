@@ -1,7 +1,5 @@
 """`esb check` warns where a classified field goes to a target without TLS. Nothing here opens a connection."""
 
-from __future__ import annotations
-
 import asyncio
 from datetime import date
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Fields that expressions ask for, held against contracts and maps."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`esb check` warns of a body or a field that is built for a request, and is never sent."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

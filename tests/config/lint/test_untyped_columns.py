@@ -1,7 +1,5 @@
 """`esb check` warns where the letters of one value would decide whether a message is refused, and a type ends that."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from tempfile import TemporaryDirectory
 

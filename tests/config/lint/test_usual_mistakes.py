@@ -1,7 +1,5 @@
 """`esb check` says what to do about the mistakes that users of other products make."""
 
-from __future__ import annotations
-
 import pytest
 from click.testing import CliRunner
 

@@ -1,7 +1,5 @@
 """`esb check` fails for a line of a contract that can check nothing, and for rejected messages that go on."""
 
-from __future__ import annotations
-
 import pytest
 from support.small_configs import HEAD, found
 

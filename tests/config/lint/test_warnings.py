@@ -1,7 +1,5 @@
 """Warnings about unreachable cases, unused sections and conflicts. A healthy configuration has none."""
 
-from __future__ import annotations
-
 from datetime import date
 from fnmatch import fnmatchcase
 from itertools import product

@@ -1,7 +1,5 @@
 """The generated function of a map has the results of the general ways, and needs no error for ordinary data."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from copy import deepcopy
 from random import Random

@@ -1,7 +1,5 @@
 """The forms of a map, from routes.toml to the result, and what `esb check` says about them."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Maps: all fields are made by one function; where it fails, the field is named."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from decimal import Decimal
 from typing import Any

@@ -1,7 +1,5 @@
 """`with` of a request can be a map: a named one, or one that is written in place."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

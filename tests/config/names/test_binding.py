@@ -1,7 +1,5 @@
 """A bound configuration has the stored name wherever the engine reads a route or a target."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any

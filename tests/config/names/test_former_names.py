@@ -1,7 +1,5 @@
 """The key `was` names the one route or target whose memory a section takes."""
 
-from __future__ import annotations
-
 import pytest
 from support.small_configs import BEGIN, errors, loaded
 

@@ -1,7 +1,5 @@
 """The limits that undo or promote a canary."""
 
-from __future__ import annotations
-
 import pytest
 
 from esb.config.policies.canary_limits import DeliveryCounts, Evidence, exceeded_limit, has_enough_evidence, parse_limit

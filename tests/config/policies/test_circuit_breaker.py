@@ -1,7 +1,5 @@
 """When a target's circuit opens, and how the configuration says it."""
 
-from __future__ import annotations
-
 import pytest
 
 from esb.config.policies.circuit_breaker import MAX_FAILURES, CircuitBreaker, OpenAfter

@@ -1,7 +1,5 @@
 """Windows: days and times in a zone, over midnight, changes of the clocks and holidays."""
 
-from __future__ import annotations
-
 from datetime import date, datetime
 from zoneinfo import ZoneInfo
 

@@ -1,7 +1,5 @@
 """The retry policy decides the outcome of a failed attempt."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """A cell gets the warning if the other cells of its column show that it is not meant as it is read."""
 
-from __future__ import annotations
-
 import pytest
 
 from esb.config.tables.column_reader import ColumnReader

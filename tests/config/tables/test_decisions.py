@@ -1,7 +1,5 @@
 """Decision tables: the conditions in cells, the row that fits, and the warnings of the check."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Keys in `translate`, `groupBy`, lookups and decision tables: the corner cases."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, date, datetime
 from decimal import Decimal

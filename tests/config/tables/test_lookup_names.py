@@ -1,7 +1,5 @@
 """A file is no name of a lookup."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from support.small_configs import find_problems, registry, written

@@ -1,7 +1,5 @@
 """A lookup finds a row by its key, and says at the line and column of its file what is wrong there."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A cell that has lost its value holds the messages that read or send it, and no others."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

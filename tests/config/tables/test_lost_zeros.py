@@ -1,7 +1,5 @@
 """A message is held if it may only miss a row because a workbook has turned the key 01067 into a number."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

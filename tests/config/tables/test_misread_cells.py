@@ -1,7 +1,5 @@
 """A cell says its meaning in words, and one that only looks like a condition gets the spelling that works."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

@@ -1,7 +1,5 @@
 """Ranges of codes keep their leading zeros, and warnings name rows by the numbers of the web UI."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The index of a table gives the same rules as a test of each row."""
 
-from __future__ import annotations
-
 from datetime import UTC, date
 from decimal import Decimal
 from functools import partial

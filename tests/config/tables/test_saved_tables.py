@@ -1,7 +1,5 @@
 """A table of the configuration is read however a spreadsheet has saved it, and its usual faults are named."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from pathlib import Path
 from typing import Any

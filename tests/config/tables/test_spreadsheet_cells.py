@@ -1,7 +1,5 @@
 """Cells as spreadsheets and their users write them mean the same in messages, lookups and decision tables."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from decimal import Decimal

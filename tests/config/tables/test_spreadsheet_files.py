@@ -1,7 +1,5 @@
 """Files in `lookups` as spreadsheets save them give the same rows, or an error with the option to write."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from pathlib import Path
 from typing import Any

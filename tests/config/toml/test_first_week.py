@@ -1,7 +1,5 @@
 """The mistakes of a first week get a hint that names their cure, or says that esb has none."""
 
-from __future__ import annotations
-
 import pytest
 from support.small_configs import BEGIN, lint_messages
 

@@ -1,7 +1,5 @@
 """`esb fmt`: the layout changes, and nothing else."""
 
-from __future__ import annotations
-
 import re
 from decimal import Decimal
 from pathlib import Path

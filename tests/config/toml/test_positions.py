@@ -1,7 +1,5 @@
 """Where keys and values stand in a TOML text."""
 
-from __future__ import annotations
-
 import pytest
 import tomli
 

@@ -1,7 +1,5 @@
 """The TOML test corpus: invalid files are refused, and every value of a valid file has its right position."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

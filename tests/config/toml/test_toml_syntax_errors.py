@@ -1,7 +1,5 @@
 """Usual mistakes in TOML are reported at their place, with the right form."""
 
-from __future__ import annotations
-
 import pytest
 from support.small_configs import BEGIN, lint_messages
 

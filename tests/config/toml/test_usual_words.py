@@ -1,7 +1,5 @@
 """The first draft of somebody who knows other products gets hints that lead to a valid configuration."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

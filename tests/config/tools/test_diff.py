@@ -1,7 +1,5 @@
 """The differences of two configurations, and how a running bus applies each."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

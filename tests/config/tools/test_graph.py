@@ -1,7 +1,5 @@
 """`esb graph`: the configuration as systems, routes, contracts and owners."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

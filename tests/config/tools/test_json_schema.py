@@ -1,7 +1,5 @@
 """The JSON schema for editors agrees with the loader, as far as a schema can."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The hash that names a change of the configuration."""
 
-from __future__ import annotations
-
 from esb.engine.store.config_changes import plan_hash
 
 

@@ -1,7 +1,5 @@
 """A step is shown with the keys that the configuration has."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from esb.config.loader import load

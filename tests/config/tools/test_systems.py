@@ -1,7 +1,5 @@
 """A system is a named connection, or else a server. The map knows what stops when it is down."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from support.page_bus import open_page_bus

@@ -1,7 +1,5 @@
 """XSLT 2.0 and 3.0 in the step `xslt`: results, parameters, encodings and errors."""
 
-from __future__ import annotations
-
 import pytest
 from support.stylesheets import ORDER, config, module, outcome, sheet, transformed, value_of
 

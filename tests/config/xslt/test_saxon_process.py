@@ -1,7 +1,5 @@
 """The process that runs Saxon: time limits, threads, and its end."""
 
-from __future__ import annotations
-
 import gc
 import os
 import signal

@@ -1,7 +1,5 @@
 """A stylesheet in XSLT 2.0 or 3.0 reaches no file, no address and no variable of the environment."""
 
-from __future__ import annotations
-
 import select
 import socket
 from collections.abc import Iterator

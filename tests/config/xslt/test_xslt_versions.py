@@ -1,7 +1,5 @@
 """A stylesheet never runs by the rules of another version without a word."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

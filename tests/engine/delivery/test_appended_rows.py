@@ -1,7 +1,5 @@
 """The rows of a split keep their order in an appended file, and arrive soon after an outage (R14)."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator, Sequence
 from pathlib import Path

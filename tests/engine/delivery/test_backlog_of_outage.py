@@ -1,7 +1,5 @@
 """A large backlog for a target that is down costs few attempts, and each delivery still ends on time."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """`batch = { as = FORMAT }`: a codec writes the bodies of a batch between a head and a foot."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import nullcontext
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The `envelope` of a batch, and the result that each of its deliveries gets."""
 
-from __future__ import annotations
-
 import json
 from xml.etree import ElementTree
 

@@ -1,7 +1,5 @@
 """A target with `batch`: several deliveries go out in one call, and each has its own outcome."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from itertools import chain

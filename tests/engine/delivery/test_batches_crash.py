@@ -1,8 +1,6 @@
 """Batches of the real process, killed at random instants under load (R13): a target that goes by their ids sees each
 message once, also where the bus died between its answer and our commit."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

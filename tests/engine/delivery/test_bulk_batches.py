@@ -1,7 +1,5 @@
 """`as = "bulk"`: each item of a request to `_bulk` has its own outcome, and none is stored twice."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """The kind of a pause follows from its cause, whatever the words of its reason are."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

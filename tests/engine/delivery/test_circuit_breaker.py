@@ -1,7 +1,5 @@
 """The circuit breaker of a target: rows wait while it is open, one real message probes, a restart changes nothing."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any

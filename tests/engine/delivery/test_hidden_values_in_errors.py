@@ -1,7 +1,5 @@
 """The error of a target is stored and logged without the hidden values of its message."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 

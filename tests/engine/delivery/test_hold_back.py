@@ -1,7 +1,5 @@
 """A failure that all deliveries of a target would have holds back the target, and no other failure does."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

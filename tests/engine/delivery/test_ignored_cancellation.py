@@ -1,7 +1,5 @@
 """A plugin that goes on after its cancellation holds up neither its lane, nor a reload, nor the end of the bus."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager, suppress
 from types import SimpleNamespace

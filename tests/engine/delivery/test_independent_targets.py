@@ -1,7 +1,5 @@
 """A target whose steps fail holds up no other target of the message, and gets the message after a fix."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from typing import Any

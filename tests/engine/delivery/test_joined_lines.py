@@ -1,7 +1,5 @@
 """Every target that joins bodies as lines joins them by their format."""
 
-from __future__ import annotations
-
 import asyncio
 import codecs
 from collections.abc import Sequence

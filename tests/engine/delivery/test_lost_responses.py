@@ -1,7 +1,5 @@
 """What a target that must get no duplicate does after unknown outcomes."""
 
-from __future__ import annotations
-
 import pytest
 from support.http_peer import Close, answer, peer
 from support.small_configs import registry

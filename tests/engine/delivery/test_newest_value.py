@@ -1,7 +1,5 @@
 """A target that overwrites by a key keeps the order of that key, without an `order_by` (R14)."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from operator import itemgetter

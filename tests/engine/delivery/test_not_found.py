@@ -1,7 +1,5 @@
 """A target's "not found" is no empty message for a step or route that has no `miss`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A backlog or a blocked order key holds up nothing else, and a released delivery gets its whole `max_age` again."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """After an outage deliveries do not wait for their retry times, and bad messages do not stop a target that works."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

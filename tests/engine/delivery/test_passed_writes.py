@@ -1,7 +1,5 @@
 """A POST or PATCH that is passed on is repeated only if its own target asks for that."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
 

@@ -1,8 +1,6 @@
 """A group of pipelined deliveries that is cut off, by a stop or by the end of the process: nothing is lost, and only
 what may have arrived is repeated, with its id (R16)."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

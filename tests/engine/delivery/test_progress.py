@@ -1,7 +1,5 @@
 """A target that makes no progress is a problem, although no attempt fails. A slow target is none."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

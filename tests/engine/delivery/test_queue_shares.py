@@ -1,7 +1,5 @@
 """A flood of one partner, or for one host, does not delay the others at the target that they share."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """No delivery is sent without its record in the journal of the work in progress, whatever others do (R15, R16)."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

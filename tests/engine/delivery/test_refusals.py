@@ -1,7 +1,5 @@
 """A refusal has the words of the partner, and one failure makes one item."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

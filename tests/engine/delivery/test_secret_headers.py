@@ -1,7 +1,5 @@
 """Every target with `headers` gets its secrets with the delivery, and records none."""
 
-from __future__ import annotations
-
 import tomllib
 
 import pytest

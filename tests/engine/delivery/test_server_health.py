@@ -1,7 +1,5 @@
 """Where the host of a target comes from the message, nothing that one host does delays another."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """A group of targets (`any_of`): the choice of a member, failover, and when a failover is forbidden."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import threading

@@ -1,7 +1,5 @@
 """One timer serves many attempts, and cancels only the late ones."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """One message cannot stop a target: the headers of plugins become texts, and a damaged row is held alone."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from datetime import date
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """A new delivery does not pass those that the window is reading from the store."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Targets and sources that work at their hours only: rows wait, and go when the window opens."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from datetime import datetime

@@ -1,7 +1,5 @@
 """A batch of a source keeps its order when the bus has no room for a moment."""
 
-from __future__ import annotations
-
 import pytest
 
 from esb import Accepted, Busy, Incoming

@@ -1,7 +1,5 @@
 """Code of a plugin stays on the event loop for small bodies, unless it is marked as blocking (R18)."""
 
-from __future__ import annotations
-
 import json
 import logging
 import threading

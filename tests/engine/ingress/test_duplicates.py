@@ -1,7 +1,5 @@
 """The option `duplicate` of a route decides the outcome of a repeated `once` key (R3)."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The full backlog of one partner stops no messages for another, and the outbox stays within its limit."""
 
-from __future__ import annotations
-
 import aiohttp
 import pytest
 from support.ports import free_port

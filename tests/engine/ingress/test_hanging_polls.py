@@ -1,7 +1,5 @@
 """A poll that stands still is a problem. One that is long, or has a reason to wait, is none."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sqlite3

@@ -1,8 +1,6 @@
 """A request gets 400 for an invalid value of its caller, and 502 for one of anybody else. No reply has
 the words of a database."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shutil

@@ -1,7 +1,5 @@
 """A writing caller gets 400 for its invalid value from the stored refusal, wherever and whenever the target refused."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

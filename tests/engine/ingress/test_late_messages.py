@@ -1,7 +1,5 @@
 """A message that its source has read late is as old as its `as_of`, so it overwrites no newer value."""
 
-from __future__ import annotations
-
 import json
 
 from esb import Incoming

@@ -1,7 +1,5 @@
 """What the flood of one partner does to the others at a target that they share."""
 
-from __future__ import annotations
-
 from contextlib import AbstractAsyncContextManager, suppress
 
 import aiohttp

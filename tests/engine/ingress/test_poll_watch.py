@@ -1,7 +1,5 @@
 """The limit of a poll follows the longest wait of the poll before."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

@@ -1,7 +1,5 @@
 """Positions by partition: one row for a partition, saved with the messages, and never past one that is not stored."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """A source and a target of a protocol exchange answers through the bus."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
 from types import SimpleNamespace

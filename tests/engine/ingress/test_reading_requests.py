@@ -1,7 +1,5 @@
 """A request that only reads gets its result, 503 or 504, and nothing of it is left when its caller has gone."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import asynccontextmanager

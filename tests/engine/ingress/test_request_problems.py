@@ -1,7 +1,5 @@
 """The requests of a route are a problem only while its backend fails. The faults of callers are only counted."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from contextlib import asynccontextmanager, closing

@@ -1,7 +1,5 @@
 """A message without an id that a broker returns keeps its first id, or is held. Equal messages still arrive (R2)."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager, nullcontext
 from types import ModuleType

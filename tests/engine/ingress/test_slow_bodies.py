@@ -1,7 +1,5 @@
 """A small body whose planning takes long does not stop the event loop (R18)."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

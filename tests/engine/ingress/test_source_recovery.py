@@ -1,7 +1,5 @@
 """A source that has failed counts as up only when it works again."""
 
-from __future__ import annotations
-
 import logging
 import socket
 

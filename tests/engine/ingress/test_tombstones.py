@@ -1,7 +1,5 @@
 """A tombstone deletes a key of Kafka, so no sender can make one by naming its media type."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Senders that wait for an outcome (R6)."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Only a login proves a password: an open session does not let wrong logins go on (R17)."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Refused logins count for the login, whichever source or target has sent them (R17)."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path

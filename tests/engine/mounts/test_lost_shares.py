@@ -1,7 +1,5 @@
 """A folder that was on a mounted share, and no longer is, is down."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A folder is private only if the system shows that nobody but the bus can see it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

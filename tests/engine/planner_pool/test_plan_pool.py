@@ -1,7 +1,5 @@
 """The bus adopts the plans of its pool as if it had made them, and keeps for itself whatever the pool must not plan."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

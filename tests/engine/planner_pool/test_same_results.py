@@ -1,7 +1,5 @@
 """The generated routes and documents, and the shipped steps and formats, give the same results with the pool and without."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The state of a bus is the same with the pool and without, also if something happens while a message is in a process."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

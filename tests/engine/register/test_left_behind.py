@@ -1,7 +1,5 @@
 """A plan and the log name the memory that a change leaves behind."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import sqlite3

@@ -1,7 +1,5 @@
 """Which stored name a route or target gets after each sequence of changes."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """A route or target with `was` keeps its memory through a change, a restart and a rollback."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager

@@ -1,7 +1,5 @@
 """A route that would read the input of a removed one again starts paused."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """A source that would read again, or continue at the position of another, is named before it does."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

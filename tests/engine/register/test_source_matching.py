@@ -1,7 +1,5 @@
 """A source keeps its number through the changes of `from`."""
 
-from __future__ import annotations
-
 import pytest
 
 from esb.config.specs.fingerprints import Marks

@@ -1,7 +1,5 @@
 """Cases of a route that match nothing or set a message aside, beside targets that always get it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A timeout is reported as a timeout, whoever catches it. Ordering and checking have time for a large document."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import pytest

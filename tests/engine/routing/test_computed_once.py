@@ -1,7 +1,5 @@
 """A part of an expression that does not use the item is computed once, and only when it is needed."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

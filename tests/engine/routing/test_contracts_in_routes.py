@@ -1,7 +1,5 @@
 """Contracts in a route: the outcome of a finding, and the contracts of targets (R20)."""
 
-from __future__ import annotations
-
 import json
 import logging
 

@@ -1,7 +1,5 @@
 """A stop in the store does not change what a route does. Each rule runs on each detour, live and as a dry run."""
 
-from __future__ import annotations
-
 import logging
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """A message is held if it may have found a wrong key, missed its own, or lost a fraction."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

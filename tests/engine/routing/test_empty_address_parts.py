@@ -1,7 +1,5 @@
 """A message is not sent to an address that lacks one of its parts."""
 
-from __future__ import annotations
-
 import pytest
 
 from esb.testing.harness import open_harness

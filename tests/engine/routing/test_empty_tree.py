@@ -1,7 +1,5 @@
 """A message without a body begins with an empty tree."""
 
-from __future__ import annotations
-
 import pytest
 
 from esb import Invalid, Reply

@@ -1,7 +1,5 @@
 """A condition holds a message for an absent name, but for an empty value only if 0 would change its way."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

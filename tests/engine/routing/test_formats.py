@@ -1,7 +1,5 @@
 """Formats on their way through a bus: documents edited, files split, totals compared."""
 
-from __future__ import annotations
-
 import json
 
 from esb.testing.harness import open_harness

@@ -1,7 +1,5 @@
 """A header is found in any case of letters."""
 
-from __future__ import annotations
-
 import json
 from contextlib import nullcontext
 

@@ -1,7 +1,5 @@
 """A message in an endless loop becomes a dead letter with the reason `loop`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import aiohttp

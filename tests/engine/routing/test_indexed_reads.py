@@ -1,7 +1,5 @@
 """A response that a route reads only by a fixed index needs no further page."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

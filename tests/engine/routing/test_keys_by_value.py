@@ -1,7 +1,5 @@
 """Each user of a key takes each spelling of a value alike, and each spelling of "no value"."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

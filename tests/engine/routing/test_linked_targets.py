@@ -1,7 +1,5 @@
 """The steps of a target count however a message reaches it."""
 
-from __future__ import annotations
-
 import threading
 from contextlib import nullcontext
 from functools import partial

@@ -1,7 +1,5 @@
 """A split or an `each` tells an unexpected document from one that omits an empty list."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Lookups and decision tables in a running route: what a message gets, and what becomes of it where there is no row."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A name that a message lacks: another letter case or a new name holds it, and `missing` gives an outcome."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

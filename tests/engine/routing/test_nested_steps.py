@@ -1,7 +1,5 @@
 """Steps that contain steps: cases, bounded loops, and repairs of findings."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

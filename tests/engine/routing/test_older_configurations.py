@@ -1,7 +1,5 @@
 """A message is planned by the configuration that accepted it, with its stylesheets, contracts and lookups (R11)."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """With `match = "all"`, `otherwise` gets only the messages that match no other case."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Every key that chooses an outcome takes the same words, and each word has the same effect at each of them."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

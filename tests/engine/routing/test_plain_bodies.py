@@ -1,7 +1,5 @@
 """A body of JSON values is written without a check. Values that a step adds are still converted or refused."""
 
-from __future__ import annotations
-
 import pytest
 
 from esb.admin.store import message_queries

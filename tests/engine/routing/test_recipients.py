@@ -1,7 +1,5 @@
 """How a message finds its targets: those that the configuration names, and those that it names itself."""
 
-from __future__ import annotations
-
 import pytest
 
 from esb.engine.store.outbox.accounting import check_accounting_now

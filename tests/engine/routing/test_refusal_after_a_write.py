@@ -1,7 +1,5 @@
 """`reply N` drops a message only if it has changed no other system."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

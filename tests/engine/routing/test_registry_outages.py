@@ -1,7 +1,5 @@
 """A bus whose schema registry is slow, down or read-only: records wait, and only bad ones are quarantined."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import Iterator

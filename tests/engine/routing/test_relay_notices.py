@@ -1,7 +1,5 @@
 """A route honours the reply address, the correlation id and the expiration of a sender, or holds the message."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 import pytest

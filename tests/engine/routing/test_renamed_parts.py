@@ -1,7 +1,5 @@
 """After a rename with `was`, each step and each way sends what it would have sent without it, under the same IDs."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """A decision table refuses a repeated HL7 field only when a repetition would choose other rules."""
 
-from __future__ import annotations
-
 import pytest
 from support.shapes import hl7
 

@@ -1,7 +1,5 @@
 """A sender waits for an answer from other routes or from a later message. A late answer is not lost (R6)."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A route takes the responses of a target. Each is committed with its outcome, so no request is sent again for it."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

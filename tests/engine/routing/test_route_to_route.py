@@ -1,7 +1,5 @@
 """Messages between routes respect the `once` keys of the receiving route, and a fault in planning ends one message."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """A message that says in which order it goes from target to target: the next one is due when the one before has it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

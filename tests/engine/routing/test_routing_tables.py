@@ -1,7 +1,5 @@
 """A routing table with `when` has the conditions of a decision table, and all else of a table with `on`."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """A key or a template that reads a field of one message is refused for a body of several."""
 
-from __future__ import annotations
-
 import pytest
 from support import held_items
 from support.mllp_peers import bus_at, line_to, message

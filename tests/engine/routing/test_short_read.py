@@ -1,7 +1,5 @@
 """A route that builds only the segments that it uses makes the plans of one that builds the whole tree."""
 
-from __future__ import annotations
-
 import random
 from contextlib import asynccontextmanager
 

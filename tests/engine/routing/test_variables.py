@@ -1,7 +1,5 @@
 """Variables beside the body (`local`) last for the length of a route, through every stage, and reach no target."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal

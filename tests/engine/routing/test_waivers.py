@@ -1,7 +1,5 @@
 """A waiver lets a quarantined message pass one rule of its contract, and is recorded with person and reason."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

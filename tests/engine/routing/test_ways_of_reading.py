@@ -1,7 +1,5 @@
 """The same documents give the same deliveries on every way in which esb reads and plans them."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from random import Random

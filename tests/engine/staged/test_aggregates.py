@@ -1,7 +1,5 @@
 """A round of a step with state, the ends of its messages and its result are one transaction (R21)."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Steps with state gather messages or put them in order, also when the bus crashes in the middle (R21)."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Sequence

@@ -1,8 +1,6 @@
 """Steps with state in a process that is killed under load: each group is made once and whole, and order is kept
 (R21)."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from pathlib import Path

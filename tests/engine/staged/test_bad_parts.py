@@ -1,7 +1,5 @@
 """A file with more invalid rows than `max_bad` is held back whole, until an operator waives the limit."""
 
-from __future__ import annotations
-
 import pytest
 
 from esb.admin.control_bus import ControlBus

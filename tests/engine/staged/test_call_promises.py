@@ -1,7 +1,5 @@
 """A call can say that it only reads, or that a repeat does no harm; a saga can call one target twice (R16, R20)."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

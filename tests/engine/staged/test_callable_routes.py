@@ -1,8 +1,6 @@
 """Routes that other routes call: the request is committed first, and a `reply` answers it also after a crash (R1,
 R20)."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

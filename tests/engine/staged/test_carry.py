@@ -1,7 +1,5 @@
 """`carry`, `source.foot` and `part.count` have the values of the whole message, whether a split streams or not."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

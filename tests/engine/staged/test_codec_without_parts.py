@@ -1,7 +1,5 @@
 """A codec that only has `decode` and `encode` is split from its tree."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Planning that goes on after the commit: chunks of parts with their parent's place, messages planned again (R1, R5)."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

@@ -1,7 +1,5 @@
 """A corrected and released part of a file has the same result as a part of a good file."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

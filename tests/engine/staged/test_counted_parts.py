@@ -1,7 +1,5 @@
 """A split with `keep = "undelivered"` sends parts before it saves them, and loses none in any window (R5)."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shutil

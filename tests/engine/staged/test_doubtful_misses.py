@@ -1,7 +1,5 @@
 """A "not found" that is unexpectedly a web page holds its message, unless a known key is still found."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A file without rows is no success for a route that updates records, unless such files are usual there."""
 
-from __future__ import annotations
-
 import pytest
 from support.servers.databases import sqlite_file
 

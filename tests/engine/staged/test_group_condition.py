@@ -1,7 +1,5 @@
 """The condition `when` of `gather` sees all messages of its group as `group`."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from typing import Any

@@ -1,7 +1,5 @@
 """A message that completes its group while a schema registry is down keeps its place among the messages of its route."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """The `order_by` of a target also covers a message that is held, is being split, or waits before it (R14)."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

@@ -1,7 +1,5 @@
 """A corrected row, file or message does not repeat the writes of the one that it corrects."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

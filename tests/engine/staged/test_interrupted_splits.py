@@ -1,7 +1,5 @@
 """A split that a failure or a time limit ends sends each row once when its file comes again, or says that it cannot."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

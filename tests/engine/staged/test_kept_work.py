@@ -1,7 +1,5 @@
 """The cache of plans and trees is bounded, spares work, and changes no result."""
 
-from __future__ import annotations
-
 import json
 import tracemalloc
 from contextlib import nullcontext

@@ -1,8 +1,6 @@
 """Steps that ask others, undo what they did, or leave a part behind, in a bus that dies after any of its commits: every
 system gets the same, once (R1, R13, R20)."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

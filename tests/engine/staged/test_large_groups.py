@@ -1,7 +1,5 @@
 """A group that is too large is quarantined whole, and never stops the bus (R21)."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A flood of one partner does not delay the others at a split that they share."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """A 404 that a step expects is a response, and a refusal is not "not found"."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The order of a key behind a possible duplicate, before a topic, and after the repair of a broken list (R14)."""
 
-from __future__ import annotations
-
 import base64
 import json
 

@@ -1,7 +1,5 @@
 """Work that needs a configuration which this release cannot run is parked whole, and arrives after its release."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

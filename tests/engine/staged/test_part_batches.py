@@ -1,7 +1,5 @@
 """The parts of a split are planned in batches, and each keeps its own values, plan and time limit."""
 
-from __future__ import annotations
-
 import json
 import random
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """A codec's stream stays in one thread from its first part to its close. C libraries such as lxml rely on that."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """The release of a caller neither repeats the work of its called route, nor leaves a correction out."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """A released message claims its `once` key (R3)."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

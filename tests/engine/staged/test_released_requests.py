@@ -1,7 +1,5 @@
 """A release goes on where the route has failed: a write that has succeeded is not sent again."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

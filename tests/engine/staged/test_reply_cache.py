@@ -1,7 +1,5 @@
 """A cached response is only for requests that are equal in everything that can choose it."""
 
-from __future__ import annotations
-
 import pytest
 
 from esb import Reply

@@ -1,7 +1,5 @@
 """Steps that ask other systems: the message is committed first, and its requests are deliveries (R1, R20)."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Sequence

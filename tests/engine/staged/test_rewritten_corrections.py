@@ -1,7 +1,5 @@
 """A corrected file sends no row twice, also when a spreadsheet has rewritten its good rows."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """The messages of one key pass a route with `order_by` one after the other (R14)."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

@@ -1,7 +1,5 @@
 """Each row of a file is found by its key and sent once, whoever corrects it (R3, R5)."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,8 +1,6 @@
 """Sagas: systems are asked one after the other; when one refuses, what was done is undone, whatever happens meanwhile
 (R1, R20)."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

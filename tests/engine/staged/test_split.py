@@ -1,7 +1,5 @@
 """Nothing is gathered from a split that ended early, until somebody has corrected the message."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A message for which the `if` of a split is false continues whole."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

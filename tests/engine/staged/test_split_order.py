@@ -1,7 +1,5 @@
 """The parts of split messages reach an ordered target in the order in which the messages were accepted (R14)."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

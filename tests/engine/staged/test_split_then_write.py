@@ -1,7 +1,5 @@
 """A split that does not directly follow its read stores its parts as JSON. A `write` still gives its own format."""
 
-from __future__ import annotations
-
 import pytest
 
 from esb.testing.harness import open_harness

@@ -1,7 +1,5 @@
 """The loop that the tasks of staged messages share: when it runs again, and how one faulty item is isolated."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Events are kept for their subscribers: each gets every one once and in order, whenever it comes."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Sequence

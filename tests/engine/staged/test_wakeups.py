@@ -1,7 +1,5 @@
 """A message wakes only the tasks that the steps of its route need."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """An incomplete group is held, and the parts of a split message wait for those that have failed."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from typing import Any

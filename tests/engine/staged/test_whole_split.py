@@ -1,7 +1,5 @@
 """The pass that checks a whole body before its first part has the time limit for each part, as the split itself has."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import nullcontext

@@ -1,7 +1,5 @@
 """Accepting: one commit for each batch, `once` keys, source ids, and refusals."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The totals of the accounting are its sums over all hours, and a commit of the present hour does not write them."""
 
-from __future__ import annotations
-
 import random
 import sqlite3
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Large bodies: files written before the rows that name them, unlinked after the rows that did (R7)."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import os

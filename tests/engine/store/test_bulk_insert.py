@@ -1,7 +1,5 @@
 """Rows that are inserted together arrive as they would one by one."""
 
-from __future__ import annotations
-
 import random
 import sqlite3
 from contextlib import closing

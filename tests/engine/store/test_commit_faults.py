@@ -1,7 +1,5 @@
 """Commits on a full, locked, read-only or failing disk, and what the store reports then."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """A conversion of the store checks its room first, and the room that it names is enough."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A corrected delivery gets a new id, because its target may repeat the refusal that it has stored for the old one."""
 
-from __future__ import annotations
-
 import json
 import re
 import sqlite3

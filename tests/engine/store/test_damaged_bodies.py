@@ -1,7 +1,5 @@
 """A body whose file has changed since it was accepted is never passed on."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """With `[bus] encrypt` the file of a large body is not readable, and no change of it is passed on."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import os

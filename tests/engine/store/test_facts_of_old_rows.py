@@ -1,7 +1,5 @@
 """The facts of a store of format 19 are derived from its texts: by the migration, and by commands before it."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The store on a disk that fails: errors are put into its system calls by strace, a full disk is one."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """An open store keeps the locks that tell other programs that they are not its last user."""
 
-from __future__ import annotations
-
 import sqlite3
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Format 24 adds one column, and keeps out the releases that name sources by their places."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Format 25 numbers the holds and edits of held items."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from support.order_bus import rewrite_in_version

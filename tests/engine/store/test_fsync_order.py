@@ -1,7 +1,5 @@
 """Acknowledged means on disk: an fdatasync lies between reading a request and writing its 2xx."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

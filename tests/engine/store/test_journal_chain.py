@@ -1,7 +1,5 @@
 """The journal is a hash chain: every change shows, and neither retention nor a redaction looks like one or hides one."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The accounting and the log of actions after years: bounded, and still true."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Opening: one process, the right settings, a sound file, and what is found after an unclean end."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

@@ -1,7 +1,5 @@
 """Outcomes of ordered deliveries are saved in bulk, with the same result as one by one."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 

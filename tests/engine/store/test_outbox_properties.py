@@ -1,7 +1,5 @@
 """Whatever happens in whatever order, the accounting balances, nothing is lost, and order is kept."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import shutil

@@ -3,8 +3,6 @@
 The cost is counted in SQLite's steps on all connections of the store.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 import subprocess

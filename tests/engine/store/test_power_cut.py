@@ -4,8 +4,6 @@ The bus runs on ext4 on a loop device. At a random moment all its threads are st
 page cache, and the bus is killed. Then it starts from the copy.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

@@ -4,8 +4,6 @@ One run under strace gives every write, every sync and every 202 in order; the f
 could have left them at many moments, and opened.
 """
 
-from __future__ import annotations
-
 import random
 import re
 import sqlite3

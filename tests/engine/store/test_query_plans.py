@@ -1,7 +1,5 @@
 """Frequent queries stay quick with any backlog: none scans a whole table."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from pathlib import Path
 from typing import Any

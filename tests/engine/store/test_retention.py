@@ -1,7 +1,5 @@
 """Retention: bodies go before journeys, the accounts keep their counts, and the file stays bounded (R10)."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from pathlib import Path

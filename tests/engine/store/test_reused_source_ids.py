@@ -1,7 +1,5 @@
 """A known source message id with another body is no repeat (R2)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Whatever a statement writes into a sealed column is sealed, and every column is known to be sealed or readable."""
 
-from __future__ import annotations
-
 import re
 import sqlite3
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The cells of a row have the names that the text of its columns gives them."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """Settling: the effect of outcomes on the message, the accounts, and the queue of an order key."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

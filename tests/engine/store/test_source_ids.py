@@ -1,7 +1,5 @@
 """A source message id is deleted only when its source has worked for the id's lifetime since (R2)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from pathlib import Path

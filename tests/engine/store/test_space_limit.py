@@ -1,7 +1,5 @@
 """A store stays within `retain.space`, and finished bodies keep their share of it (R10)."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

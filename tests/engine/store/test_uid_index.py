@@ -1,7 +1,5 @@
 """A message is found by its uid, and a repeat by its source message id, wherever the entry of the index is."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import sqlite3

@@ -1,7 +1,5 @@
 """A waiting delivery survives retention, an edit, a failed batch and a second planning."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Plain outcomes wait a moment while many messages arrive, and never hold up anything else."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """A route gives the same answers to the same requests and faults, with and without `keep = "undelivered"`."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

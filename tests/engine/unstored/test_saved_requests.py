@@ -1,7 +1,5 @@
 """A request that only reads is saved once, before its reply."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

@@ -1,7 +1,5 @@
 """With `keep = "undelivered"` a request leaves only counts, or the record of a write whose outcome is unknown."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import asynccontextmanager

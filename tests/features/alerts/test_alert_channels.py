@@ -1,7 +1,5 @@
 """Each channel gets a notification in its own form, and a failure names its cause without a secret."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """`[alert.*]` opens one incident for a cause, notifies once, and resolves it by itself."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import AsyncIterator

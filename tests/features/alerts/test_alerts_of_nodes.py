@@ -1,7 +1,5 @@
 """The nodes of a group notify once, and one takes the incidents of another over."""
 
-from __future__ import annotations
-
 import json
 from contextlib import AsyncExitStack
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A bus with workers notifies once for the figures of all, and knows its incidents after a restart."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """HAPI FHIR and a PostgreSQL table without a unique key get each message once, through lost responses and kills."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """`esb check` refuses a question that cannot be asked or could do harm."""
 
-from __future__ import annotations
-
 import pytest
 
 from esb.config.loader import load_with_problems

@@ -1,7 +1,5 @@
 """What an operator sees and does while a question waits, with an encrypted store."""
 
-from __future__ import annotations
-
 import base64
 
 import pytest

@@ -1,7 +1,5 @@
 """The node that takes over the deliveries of a dead one asks about them (R16)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from contextlib import AsyncExitStack

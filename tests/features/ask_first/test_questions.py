@@ -1,7 +1,5 @@
 """A delivery whose outcome is unknown is asked about before it is repeated (R16)."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sqlite3

@@ -1,7 +1,5 @@
 """A canary runs beside the current configuration: the split of messages, the evidence, and its end."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator

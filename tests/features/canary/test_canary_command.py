@@ -1,7 +1,5 @@
 """`esb canary` at a bus of its own process, over restarts."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

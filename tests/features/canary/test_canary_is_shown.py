@@ -1,7 +1,5 @@
 """A canary is in the plan, in the status and on the pages."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

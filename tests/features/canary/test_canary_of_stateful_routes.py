@@ -1,8 +1,6 @@
 """A canary over routes with requests or groups: both versions use the same answers, and a group has one version (R11,
 R20)."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """`esb catalog` writes a site that opens from a folder and describes each route."""
 
-from __future__ import annotations
-
 import html
 import json
 import re

@@ -1,7 +1,5 @@
 """Fixtures of the tests on a real broker."""
 
-from __future__ import annotations
-
 import pytest
 
 

@@ -1,7 +1,5 @@
 """A message that waits for the group's answer about its `once` key never waits for ever (R27)."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from support.store_builders import NOW, accept, opened, rows_of

@@ -1,7 +1,5 @@
 """Receipts and notices carry their facts as data. A node of 0.3 ignores them, and sends only its sentences."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """The deliveries that may be published directly behind the first one of their order key."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 

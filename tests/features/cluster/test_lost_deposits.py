@@ -1,7 +1,5 @@
 """Acknowledging the lost messages of an inbox covers only those that the status or the page has shown."""
 
-from __future__ import annotations
-
 import re
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The rules of a store's mark, its counts and its encryption (R29)."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from pathlib import Path

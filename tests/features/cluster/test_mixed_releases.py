@@ -1,7 +1,5 @@
 """A node of the last release works in one group with today's, as in a rolling upgrade. Those before 1.0 are refused."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

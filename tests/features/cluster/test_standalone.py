@@ -1,7 +1,5 @@
 """A bus without a broker or further workers: each null object behaves like a cluster of one process."""
 
-from __future__ import annotations
-
 import inspect
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A running group of 0.6.0 is upgraded node by node, and turns homes on later."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

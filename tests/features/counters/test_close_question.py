@@ -1,7 +1,5 @@
 """At a terminal, closing the interchanges of a target closes those that were shown."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from types import SimpleNamespace

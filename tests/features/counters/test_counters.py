@@ -1,7 +1,5 @@
 """An operator sees and sets the counters, and closes the problems of acknowledgements."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from contextlib import closing

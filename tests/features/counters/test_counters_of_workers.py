@@ -1,7 +1,5 @@
 """The workers of a bus share one sequence, also when they are killed or their number changes."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """An interchange without a reference gets its control numbers when it is sent, and keeps them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext

@@ -1,7 +1,5 @@
 """Drafts of the configuration through the admin API."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import codecs

@@ -1,7 +1,5 @@
 """A draft names no programs, code or foreign files, unless the file on disk allows it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

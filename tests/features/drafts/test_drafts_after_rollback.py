@@ -1,7 +1,5 @@
 """Drafts begin from what runs, so a rolled-back change does not return with them."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The text of the configuration is edited in a browser."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A store gets a key, or a new one, while it is in use. Without its keys it is not opened."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import sqlite3

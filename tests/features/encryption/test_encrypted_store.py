@@ -1,7 +1,5 @@
 """Commands and workers on an encrypted store: they work with its key, and say so when it is missing."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 from pathlib import Path

@@ -1,8 +1,6 @@
 """The stores that earlier releases have written can be encrypted, or get another key. `.ci/compat` runs them as they
 are."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The status says when the secret of `[bus] encrypt` is not the one that the store has."""
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 from pathlib import Path

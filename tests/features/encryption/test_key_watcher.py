@@ -1,7 +1,5 @@
 """A running bus takes the keys of a changed secret."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

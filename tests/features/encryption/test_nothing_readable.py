@@ -1,7 +1,5 @@
 """With `[bus] encrypt` no file of the data folder or of a backup has a value of a message."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from functools import partial

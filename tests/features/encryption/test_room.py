@@ -1,7 +1,5 @@
 """The encryption of a store checks its room before it converts a message."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """An open store gets a new key while it is read and written."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 import threading

@@ -1,7 +1,5 @@
 """The response to a batch may repeat the data of all its members."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """An erasure ends the turn of a message in a route with `order_by`."""
 
-from __future__ import annotations
-
 import pytest
 from support.ordered_routes import HEAD, KEY, LOOK_UP, Systems, admin, check_ended, route, send
 

@@ -1,7 +1,5 @@
 """An erasure removes the bytes of one person from all files, and loses no message of another."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sqlite3

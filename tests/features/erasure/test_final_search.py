@@ -1,7 +1,5 @@
 """An erasure ends with a search of all that is stored, and names what it finds and what it cannot search."""
 
-from __future__ import annotations
-
 import base64
 import gzip
 import io

@@ -1,7 +1,5 @@
 """A legal hold stops erasure, retention and the space limit, and data classes shorten the retention."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

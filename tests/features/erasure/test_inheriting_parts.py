@@ -1,7 +1,5 @@
 """A part does not repeat the fields of its parent, and has them whatever happens to the parent."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The key of a route's `order_by` is a value of a message: it is encrypted, and erased."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

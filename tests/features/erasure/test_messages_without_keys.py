@@ -1,7 +1,5 @@
 """An erasure and a hold find the messages that have not got their key, or the receipt names them."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

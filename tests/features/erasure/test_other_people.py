@@ -1,7 +1,5 @@
 """An erasure neither loses nor repeats a message of another person."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

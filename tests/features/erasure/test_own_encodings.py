@@ -1,7 +1,5 @@
 """An erasure reads all that esb itself has encoded: drafts, variables, sealed files, tests, tokens and hashes."""
 
-from __future__ import annotations
-
 import gzip
 import json
 

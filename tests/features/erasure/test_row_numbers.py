@@ -1,7 +1,5 @@
 """The position of a row in its file is not a value of a person, even where it has the digits of a key."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """An erasure finds a key in each spelling, and in the paths of the journal."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """An erasure follows stored facts. The words of a reason neither add a relative nor hide one."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

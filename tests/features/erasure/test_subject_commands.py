@@ -1,7 +1,5 @@
 """`esb subject` reaches all workers and nodes, says when it does not, and needs the highest role."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import sqlite3

@@ -1,7 +1,5 @@
 """Evidence shows no hidden value, and is erased with its message."""
 
-from __future__ import annotations
-
 import pytest
 from support.as2_partner import ORDER, as2_partner, receipt, secured
 from support.waiting import until

@@ -1,7 +1,5 @@
 """Filters, orders, defaults, split texts and joined lists: the rule of one pair is right for a further document."""
 
-from __future__ import annotations
-
 import pytest
 from support.suggested_maps import list_wrong_paths, marks_of, suggest
 

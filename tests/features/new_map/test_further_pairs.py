@@ -1,7 +1,5 @@
 """A further pair takes no right rule away: a group that it lacks becomes optional."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Loops, groups that a sample lacks, and the text of marks."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """`esb new map` writes a route that can be tested at once, or writes nothing. `esb check` lists its marks."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The maps for one pair of samples give the wanted result for another pair, and mark only what is open."""
 
-from __future__ import annotations
-
 import pytest
 from support.sample_pairs import PAIRS
 from support.suggested_maps import list_wrong_paths, marks_of, suggest

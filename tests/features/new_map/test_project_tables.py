@@ -1,7 +1,5 @@
 """A suggestion uses the tables that the project has, and gives its route a key."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -2,8 +2,6 @@
 
 A case has the sample, the wanted sample, a second document, its wanted result, and the paths that must be marked."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """`esb new map` makes a contract of a schema, and gaps of its required fields. A schema is never a sample."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The form that corrects a held item points at the present fault, and sends nothing that is broken."""
 
-from __future__ import annotations
-
 import base64
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The name of the environment is on every page, and beside each button that applies a change."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

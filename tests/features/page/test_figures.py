@@ -1,7 +1,5 @@
 """The figures of the overview and of the flow diagram, without a browser."""
 
-from __future__ import annotations
-
 import json
 from itertools import pairwise
 from pathlib import Path

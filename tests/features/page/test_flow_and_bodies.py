@@ -1,7 +1,5 @@
 """The flow diagram, bodies and explanations are whole and readable, and texts of users stay text."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

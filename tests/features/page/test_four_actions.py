@@ -1,7 +1,5 @@
 """The highlighted action repairs each kind of held item, and no page of it asks for a shell."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Dead letters, quarantine and parked items on the page: see the cause, fix, release, discard and replay."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """A held message shows the response that it has failed on, and a preview does not reuse a reply that holds it."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The title of a held item is for an operator. The keys and commands of its reason are in a folded part."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """An action is highlighted only where the cause makes it the right one, and each highlighted action ends its hold."""
 
-from __future__ import annotations
-
 import base64
 import json
 from itertools import product

@@ -1,7 +1,5 @@
 """One incident from the alarm to the audit, in a browser, at a bus that `esb run` has started."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """A form acts once, its text outlasts a session, and its refusal is a page with a way on."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

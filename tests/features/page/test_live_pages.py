@@ -1,7 +1,5 @@
 """The stream of events of a live page."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The menu, the names of messages, the manual on the page, and the fields of a bad row."""
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import AsyncIterator

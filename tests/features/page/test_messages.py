@@ -1,7 +1,5 @@
 """From an order number to what was sent: the search, the page of a message, and the playground."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """The overview and the flow diagram in a browser."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from pathlib import Path

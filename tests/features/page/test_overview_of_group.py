@@ -1,7 +1,5 @@
 """The page of one node shows the whole group."""
 
-from __future__ import annotations
-
 from contextlib import AsyncExitStack
 from pathlib import Path
 

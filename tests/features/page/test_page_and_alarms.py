@@ -1,7 +1,5 @@
 """A browser signs in to the page, and page and metrics tell what is wrong."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any

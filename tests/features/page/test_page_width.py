@@ -1,7 +1,5 @@
 """No page cuts off a column or a picture on a laptop, however long its names and reasons are."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

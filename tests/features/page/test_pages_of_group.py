@@ -1,7 +1,5 @@
 """The pages of a target, the system and the configuration in a group."""
 
-from __future__ import annotations
-
 import re
 from contextlib import AsyncExitStack
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The page of one connection has all that concerns that partner, and nothing of another."""
 
-from __future__ import annotations
-
 import re
 
 from support.as2_bus import HEAD, key_files, partner_text

@@ -1,7 +1,5 @@
 """Content, refusals and hidden values on the pages of routes, targets, the configuration and the audit journal."""
 
-from __future__ import annotations
-
 import html
 import json
 import re

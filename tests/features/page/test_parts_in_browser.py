@@ -1,7 +1,5 @@
 """The pages of a route, a target, the configuration, the system and the audit journal, used in a browser."""
 
-from __future__ import annotations
-
 import hashlib
 import logging
 import shutil

@@ -1,7 +1,5 @@
 """The pages of routes, targets, the configuration and the system speak for all workers."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

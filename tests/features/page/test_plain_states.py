@@ -1,7 +1,5 @@
 """States and figures that stand together on a page do not contradict each other."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The page of a held message shows its writes, and offers the choices for them."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The page has a button for what a problem advises, and one word for all held items."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Every endpoint and page refuses the roles below its own, and gives payloads only to those with the right."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

@@ -1,7 +1,5 @@
 """Actions of users are recorded in the journal, and their responses respect the rights of the user."""
 
-from __future__ import annotations
-
 import base64
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Run now starts an export or a poll outside its schedule, and repeats nothing that a poll has fetched."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from pathlib import Path

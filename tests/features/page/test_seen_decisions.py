@@ -1,7 +1,5 @@
 """A decision about a problem, and the repeat of a message, take only what their page has shown."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

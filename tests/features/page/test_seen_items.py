@@ -1,7 +1,5 @@
 """A button acts on what its page showed, or says what has changed."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """One delivered or dropped message is sent again, once for each request."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

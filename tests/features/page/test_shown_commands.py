@@ -1,7 +1,5 @@
 """Each command that a page shows is one that `esb` accepts."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Iterator

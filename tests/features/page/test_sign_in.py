@@ -1,7 +1,5 @@
 """Users sign in with a password or a key; sessions follow the configuration; forged requests are refused."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Signing in with a browser."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Flow opens with a readable picture of systems, which leads to their routes."""
 
-from __future__ import annotations
-
 from functools import partial
 from itertools import combinations
 from pathlib import Path

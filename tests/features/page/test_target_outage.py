@@ -1,7 +1,5 @@
 """The page of a target shows the cause of an outage and its backlog, and finishes the incident."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

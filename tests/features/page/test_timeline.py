@@ -1,7 +1,5 @@
 """A business key has one timeline across its routes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """`esb top` shows the overview of all workers, fits its window."""
 
-from __future__ import annotations
-
 import io
 import os
 import pty

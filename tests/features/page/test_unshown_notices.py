@@ -1,7 +1,5 @@
 """The overview says when the bus has more notices than it shows."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from support.page_bus import open_page_bus

@@ -1,7 +1,5 @@
 """The figures and notices about waiting deliveries agree with each other."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from lxml import html

@@ -1,7 +1,5 @@
 """Deliveries that wait with old content are counted, updated, or named, and none is sent twice."""
 
-from __future__ import annotations
-
 import base64
 import json
 from pathlib import Path

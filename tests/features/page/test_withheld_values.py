@@ -1,7 +1,5 @@
 """The page tells a user what kind of trouble an item has, and what is needed to see its values."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

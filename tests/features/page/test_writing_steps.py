@@ -1,7 +1,5 @@
 """The page marks the steps that may change another system."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """`policy.toml`: its rules count in `esb check` and in every change, and never keep a bus from starting again."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """A change in the messages is reported until an operator agrees. No payload is stored for it."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

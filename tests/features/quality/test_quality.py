@@ -1,7 +1,5 @@
 """`esb quality`: the figures of each route are in the store, and outlive a restart."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from pathlib import Path

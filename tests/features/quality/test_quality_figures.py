@@ -1,7 +1,5 @@
 """Drift is reported when the manual says, and the share of bad messages counts rows."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """A sender gets a periodic digest of its quarantined messages, also when the bus crashes meanwhile (R2)."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

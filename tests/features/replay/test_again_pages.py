@@ -1,7 +1,5 @@
 """Misrouted orders are repaired by the page alone."""
 
-from __future__ import annotations
-
 import asyncio
 import csv
 import json

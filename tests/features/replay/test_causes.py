@@ -1,7 +1,5 @@
 """Processing again groups its findings by the changes that cause them, and sends those that are chosen."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

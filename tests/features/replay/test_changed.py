@@ -1,7 +1,5 @@
 """Deliveries that went out with a wrong value are listed, downloaded and sent again, and only those."""
 
-from __future__ import annotations
-
 import asyncio
 import csv
 import html

@@ -1,7 +1,5 @@
 """A running repair halts for a change of its rules, and for no other table."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A message that was dropped for a web page in place of "not found" can be processed again."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

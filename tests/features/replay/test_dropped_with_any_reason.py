@@ -1,7 +1,5 @@
 """A user's reason changes nothing, even when it is one of the bus's own sentences."""
 
-from __future__ import annotations
-
 import pytest
 from support.own_sentences import REASONS
 from support.reason_bus import ROWS, cases, config, send

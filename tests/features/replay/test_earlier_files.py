@@ -1,7 +1,5 @@
 """A message that is processed again replaces its own file, and no other."""
 
-from __future__ import annotations
-
 import html
 import json
 from pathlib import Path

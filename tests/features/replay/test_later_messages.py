@@ -1,7 +1,5 @@
 """Each replay of delivered messages asks for later messages, and a replay of changes names what it does not send."""
 
-from __future__ import annotations
-
 import base64
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The dry run of a replay warns of a dead letter that would overwrite a newer value."""
 
-from __future__ import annotations
-
 import pytest
 from support.ordered_routes import HEAD, route, send
 

@@ -1,7 +1,5 @@
 """A repair asks the stores of the other workers for later messages, and answers "unknown" only where it cannot know."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

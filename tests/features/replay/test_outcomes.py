@@ -1,7 +1,5 @@
 """Each release and replay reports what has arrived, waits and is held again, and only the first is green."""
 
-from __future__ import annotations
-
 import asyncio
 import html
 import json

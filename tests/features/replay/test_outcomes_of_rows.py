@@ -1,7 +1,5 @@
 """A replay of the rows of a part reports the outcome of each row."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from contextlib import closing

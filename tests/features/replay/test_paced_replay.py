@@ -1,7 +1,5 @@
 """A replay in the bus: slowly at first, at its rate, and each item once whatever happens meanwhile."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

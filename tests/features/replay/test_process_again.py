@@ -1,7 +1,5 @@
 """Processing again sends what is different or missing once, lists what went to a wrong target, and counts the rest."""
 
-from __future__ import annotations
-
 import asyncio
 import csv
 import json

@@ -1,7 +1,5 @@
 """Ten mistakes are repaired in six ways. No way sends old or double content, and what a way cannot repair is listed."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections import Counter

@@ -1,7 +1,5 @@
 """A replay of failed or delivered messages: a preview first, then a slow start."""
 
-from __future__ import annotations
-
 import http.server
 import json
 import re

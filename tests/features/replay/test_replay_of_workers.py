@@ -1,7 +1,5 @@
 """With workers the page and the command replay the dead letters of all of them, each once."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

@@ -1,7 +1,5 @@
 """An interrupted replay is in the status as long as it owes something, and no longer."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The report and the data quality count the bad rows of a file alike."""
 
-from __future__ import annotations
-
 from esb.admin.control_bus import create_control_bus
 from esb.features.quality.commands import bad_share
 from esb.features.quality.endpoints import score_routes

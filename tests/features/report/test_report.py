@@ -1,7 +1,5 @@
 """`esb report` counts a period, ranks causes and targets, and says what the store no longer knows."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The comparison is a periodic job, and runs although an earlier job meets a codec that crashes."""
 
-from __future__ import annotations
-
 import json
 from contextlib import nullcontext
 from typing import Any

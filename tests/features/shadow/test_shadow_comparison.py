@@ -1,7 +1,5 @@
 """An old and a new target behind one name (`compare = true`): the old one answers, the new one is only compared."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from pathlib import Path

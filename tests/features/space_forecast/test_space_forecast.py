@@ -1,7 +1,5 @@
 """The status warns of a route that will fill `retain.space`, and of no other."""
 
-from __future__ import annotations
-
 import pytest
 
 from esb.admin.control_bus import create_control_bus

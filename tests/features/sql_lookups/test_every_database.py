@@ -1,7 +1,5 @@
 """A lookup reads each database of the adapter `sql`, by its own driver and through ODBC."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import AsyncIterator, Callable, Iterator

@@ -1,7 +1,5 @@
 """A lookup uses only rows of its own database."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from contextlib import closing

@@ -1,7 +1,5 @@
 """A lookup from PostgreSQL, against a server of Debian's with its data in a folder of the test."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

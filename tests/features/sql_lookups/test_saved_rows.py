@@ -1,7 +1,5 @@
 """The last rows of a SQL lookup are in the data folder and its backups, and are encrypted with the store."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

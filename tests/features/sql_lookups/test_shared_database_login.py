@@ -1,7 +1,5 @@
 """Lookups, sources and targets share the state of their login to PostgreSQL (R17)."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A lookup from a database is read on its schedule, whatever happens to the configuration."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """A time whose offset is a guess holds only the messages that use it."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

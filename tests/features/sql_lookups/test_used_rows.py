@@ -1,7 +1,5 @@
 """A step reads the newest rows of a SQL lookup, and a step that has run keeps the rows that it has used."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

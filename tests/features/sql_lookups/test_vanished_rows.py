@@ -1,7 +1,5 @@
 """A SQL lookup that loses most of its rows keeps the former ones, until an operator accepts the new ones."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A merge of two versions of a table keeps both sides' edits, or reports a clash."""
 
-from __future__ import annotations
-
 import pytest
 from support.table_merges import CONDITIONS, ROW_COUNT, find_faults, make_pair, open_table
 

@@ -1,7 +1,5 @@
 """The pages of a table do not show a change as in force after a rollback has taken it back."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

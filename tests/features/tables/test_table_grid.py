@@ -1,7 +1,5 @@
 """The grid in a browser: keys, pasting, moving, and edits that cannot be saved at once."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """An editor without any other right corrects a wrong plant in a browser, at a bus that `esb run` has started."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """Editing a table takes the spellings of a key as a lookup does."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

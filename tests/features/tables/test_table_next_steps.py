@@ -1,7 +1,5 @@
 """The pages lead from a fault to its table, and say what is left to do after a change."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 

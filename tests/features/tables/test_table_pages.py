@@ -1,7 +1,5 @@
 """The pages of tables without a browser: rights, links, uploads, missing rows and stated times."""
 
-from __future__ import annotations
-
 import html
 import re
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """`esb tables` at a running bus."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from collections.abc import Iterator

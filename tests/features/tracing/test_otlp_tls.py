@@ -1,7 +1,5 @@
 """Spans are sent over TLS to a receiver with a certificate of the user's own authority."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

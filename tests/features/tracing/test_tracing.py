@@ -1,7 +1,5 @@
 """Spans reach a receiver of OTLP, and the trace context goes from the sender to the targets."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """No remedy makes the value of another branch of a choice vanish."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The sections of a route are cut out of a file and put back."""
 
-from __future__ import annotations
-
 import tomllib
 
 import pytest

@@ -1,7 +1,5 @@
 """The remedy of an error or a guess gives a text that works."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

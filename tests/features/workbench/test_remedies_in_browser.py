@@ -1,7 +1,5 @@
 """Errors and guesses are settled with buttons."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The workbench takes a schema in place of a wanted result, and one for the input."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

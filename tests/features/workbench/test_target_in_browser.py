@@ -1,7 +1,5 @@
 """Maps are built by clicks from the contract of their target, and lines go to their places."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The tree of the target's contract, the likeliest sources of a field, and results while the text has errors."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

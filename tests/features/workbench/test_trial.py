@@ -1,7 +1,5 @@
 """A text is tried on a sample. The jobs of the process run here in the process of the test."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

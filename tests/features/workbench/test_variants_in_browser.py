@@ -1,7 +1,5 @@
 """The refused variants of a sample are mended or kept in a browser."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Maps are built in a browser: suggested in an empty folder, and by hand from a dead letter."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

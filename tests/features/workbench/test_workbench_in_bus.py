@@ -1,7 +1,5 @@
 """The workbench of a running bus: rights, hidden values, drafts, and its process."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

@@ -1,7 +1,5 @@
 """`esb workbench` without a bus."""
 
-from __future__ import annotations
-
 import codecs
 import re
 import signal

@@ -1,7 +1,5 @@
 """A canary with several workers: one split of the keys, merged evidence, and one end."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The history of configurations survives a change of the number of workers."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

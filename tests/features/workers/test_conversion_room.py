@@ -1,7 +1,5 @@
 """Workers convert their stores at the same time, so the disk needs room for all."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """New workers keep an order behind a topic (R3)."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """The sources of a route keep their rows apart through an upgrade and changes of `from`, with and without workers."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

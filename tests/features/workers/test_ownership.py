@@ -1,7 +1,5 @@
 """The configuration alone decides which messages must meet in one worker."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A group of routes keeps its store, whatever happens to its name and to the number of workers (R27)."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

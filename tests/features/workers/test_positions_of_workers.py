@@ -1,7 +1,5 @@
 """The positions of a source are the same in all workers, and pass no message that some worker has not stored."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A released message claims its `once` key at the worker that owns it (R3, R28)."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """Workers agree on the stored names of renamed parts."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A repeat gets the same result whichever store has its first message (R3)."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator, Sequence

@@ -1,7 +1,5 @@
 """The store of a removed worker is kept while it holds anything, then it is archived (R28)."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Requests between workers over a real socket: out of order, to an absent worker, and to one that ends."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

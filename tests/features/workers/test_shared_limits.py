@@ -1,7 +1,5 @@
 """Workers share the limits of a target. Each object stands for a process: it opens the common files itself."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Workers count the refusals of a login together (R17)."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack
 from pathlib import Path

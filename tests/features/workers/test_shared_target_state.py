@@ -1,7 +1,5 @@
 """Workers without a broker share the state of a target (R27)."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path

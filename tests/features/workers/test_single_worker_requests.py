@@ -1,7 +1,5 @@
 """The admin API of one worker: without a broker the supervisor asks each worker, so that each answers for itself."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager

@@ -1,7 +1,5 @@
 """Another number of workers has the result of a plain restart, and a change that joins two stores says so (R27)."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import AsyncIterator

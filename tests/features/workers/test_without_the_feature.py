@@ -1,7 +1,5 @@
 """An installation without the feature leaves no store of a worker behind."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

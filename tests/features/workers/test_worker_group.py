@@ -1,7 +1,5 @@
 """Owners of keys, and merged answers of several workers."""
 
-from __future__ import annotations
-
 from collections import Counter
 from pathlib import Path
 

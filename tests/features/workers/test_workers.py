@@ -1,8 +1,6 @@
 """Several workers on one machine: one port, one owner of each key, one poller of each folder, merged accounts (R27,
 R28)."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

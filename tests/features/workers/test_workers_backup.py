@@ -1,7 +1,5 @@
 """The stores of several workers: copied as of one moment while they write, and put back together (R27, R29)."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import sqlite3

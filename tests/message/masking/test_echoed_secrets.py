@@ -1,7 +1,5 @@
 """A secret that an answer repeats is hidden in each spelling, and the rest of the answer stays as it is."""
 
-from __future__ import annotations
-
 import base64
 import html
 import json

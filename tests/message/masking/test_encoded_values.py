@@ -1,7 +1,5 @@
 """A hidden value is found in each encoding: in its field, and where another text repeats it."""
 
-from __future__ import annotations
-
 import base64
 import gzip
 import html

@@ -1,7 +1,5 @@
 """Refused logins are logged, counted and slowed down; valid keys and tokens never wait."""
 
-from __future__ import annotations
-
 import asyncio
 from base64 import b64encode
 from contextlib import suppress

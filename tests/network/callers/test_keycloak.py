@@ -1,7 +1,5 @@
 """Sign-in, JWT and introspection with a real provider. Only `make soak` runs this."""
 
-from __future__ import annotations
-
 import html
 import json
 import time

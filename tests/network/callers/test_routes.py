@@ -1,7 +1,5 @@
 """Each kind of login at the sources of a running bus, with and without it."""
 
-from __future__ import annotations
-
 import asyncio
 import hmac
 import json

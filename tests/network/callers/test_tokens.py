@@ -1,7 +1,5 @@
 """JWT and introspection against the provider of the tests, with the habits of real providers."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import threading

@@ -1,8 +1,6 @@
 """A bus between MLLP, SFTP, SMB, SQL and mail is killed many times: every acknowledged message arrives, and one that
 comes twice has the same id. The files on the share are workbooks, encrypted and signed with OpenPGP."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

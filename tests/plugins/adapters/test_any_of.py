@@ -1,7 +1,5 @@
 """The check refuses an invalid group of targets."""
 
-from __future__ import annotations
-
 import pytest
 from support.small_configs import HEAD, lint_messages
 

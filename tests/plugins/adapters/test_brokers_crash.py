@@ -4,8 +4,6 @@ message that a broker has acknowledged arrives, and one that comes twice has the
 Kafka and Artemis are killed. mosquitto is stopped, because it saves its messages only then. moto keeps nothing over a
 restart, so a proxy cuts it off. The MQTT publisher gives only every second message an id."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import math

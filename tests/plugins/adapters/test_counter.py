@@ -1,7 +1,5 @@
 """The target `counter` gives any route the numbers of a sequence."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

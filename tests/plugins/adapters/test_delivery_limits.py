@@ -1,7 +1,5 @@
 """The sources of brokers that give up a message after some deliveries, with a real broker and a limit of two."""
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 import json

@@ -1,8 +1,6 @@
 """Each adapter meets a partner that hangs, one that vanishes, and one that responds with the wrong document. Nothing is
 lost while the status is green."""
 
-from __future__ import annotations
-
 import asyncio
 from base64 import b64encode
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`order` holds across subfolders, at every source that reads files."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Subfolders, gzip, marker files, modes and names in use, at every target that writes files."""
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import json

@@ -1,7 +1,5 @@
 """A source that cannot remove a file says so, also if the other side confirms the removal."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

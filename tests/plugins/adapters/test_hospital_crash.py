@@ -1,7 +1,5 @@
 """A bus with two workers is killed: an HL7 feed keeps its order, and an analyser loses no acknowledged frame."""
 
-from __future__ import annotations
-
 import os
 import signal
 from pathlib import Path

@@ -1,8 +1,6 @@
 """Each source that leaves its files reads each of them once, however its folder is written, and reads a file that is
 put back."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

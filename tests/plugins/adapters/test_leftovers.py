@@ -2,8 +2,6 @@
 
 One bus runs through all rounds, as in operation. Reloads open and close the adapter."""
 
-from __future__ import annotations
-
 import asyncio
 from base64 import b64encode
 from collections.abc import AsyncIterator

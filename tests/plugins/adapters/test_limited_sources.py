@@ -1,7 +1,5 @@
 """Each source over its quota, against the peer of its sample: the message stays with its sender, and comes later."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from datetime import UTC, datetime

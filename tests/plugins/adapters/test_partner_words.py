@@ -1,7 +1,5 @@
 """The words of a broker, of AWS and of a file server reach neither the log nor a user without the right to payloads."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """Each source whose broker marks redeliveries lets esb recognise a returned message that its sender gave no id (R2)."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from types import SimpleNamespace

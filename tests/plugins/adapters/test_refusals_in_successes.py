@@ -1,7 +1,5 @@
 """No target counts a refusal inside a 2xx as a delivery, whatever uses its response."""
 
-from __future__ import annotations
-
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 

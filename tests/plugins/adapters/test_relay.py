@@ -1,7 +1,5 @@
 """Headers, properties, keys and order from broker to broker."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import logging

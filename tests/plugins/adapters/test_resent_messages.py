@@ -1,7 +1,5 @@
 """A message that is resent with a new time in its header is acknowledged, and held as a possible duplicate."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

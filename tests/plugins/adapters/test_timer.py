@@ -1,7 +1,5 @@
 """Ticks: every so often, by cron in a zone, once for what was missed, never twice."""
 
-from __future__ import annotations
-
 import asyncio
 from datetime import UTC, datetime
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A timer during an outage of the systems that its route needs: no false readings, and no lost periods."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

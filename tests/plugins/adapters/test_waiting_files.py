@@ -1,7 +1,5 @@
 """A file whose steps wait for another system does not stop its folder, at every source that reads files."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import json

@@ -1,7 +1,5 @@
 """Events of the SDK for Python pass the bus over each protocol, and change their mode on the way."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator, Callable, Iterator

@@ -1,7 +1,5 @@
 """The steps for CloudEvents against the SDK for Python, and against the faults of other senders."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from contextlib import AbstractAsyncContextManager

@@ -1,7 +1,5 @@
 """Which files end within a line, and which prove their end."""
 
-from __future__ import annotations
-
 import gzip
 
 import pytest

@@ -1,7 +1,5 @@
 """A name that repeats gets a number, and the search for it stays short."""
 
-from __future__ import annotations
-
 import os
 import random
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A file that waits for its end is not lost when it is overwritten, at any source that reads files."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

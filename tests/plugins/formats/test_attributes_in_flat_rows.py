@@ -1,7 +1,5 @@
 """No format drops the attribute of an XML element that the user has not left out."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Base64 that is broken into lines is read wherever a text becomes bytes."""
 
-from __future__ import annotations
-
 from esb_plugins.adapters.sql.columns import _binary
 from esb_plugins.formats.form.writer import _from_base64
 

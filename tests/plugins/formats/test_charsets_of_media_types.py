@@ -1,7 +1,5 @@
 """A receiver that follows the media type reads the letters of each format."""
 
-from __future__ import annotations
-
 from email.message import Message
 from urllib.parse import unquote_to_bytes
 

@@ -1,7 +1,5 @@
 """Other people's files through the codecs: the verdicts of their makers, and values that come through unchanged."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A value that one format has read keeps its meaning in every other format, or is refused."""
 
-from __future__ import annotations
-
 import json
 from datetime import datetime, timedelta, timezone
 from decimal import Decimal

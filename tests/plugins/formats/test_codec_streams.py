@@ -1,7 +1,5 @@
 """Large files are split in constant memory: measured on a process of its own."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """A value of Kafka Connect or Debezium is the same in Avro, in JSON and in Protobuf, and is written back as it came."""
 
-from __future__ import annotations
-
 import base64
 import json
 from decimal import Decimal

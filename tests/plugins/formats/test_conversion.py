@@ -1,7 +1,5 @@
 """Every format into every other."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A last line or message that may be cut off is held, unless something proves the end of its file."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

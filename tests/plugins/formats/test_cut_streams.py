@@ -1,7 +1,5 @@
 """A document that is cut off at any byte gives no unfinished part, in every codec that is split as a stream."""
 
-from __future__ import annotations
-
 import gzip
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress

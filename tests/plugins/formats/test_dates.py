@@ -1,7 +1,5 @@
 """A date keeps its day and its moment from the file that has it to the file that gets it."""
 
-from __future__ import annotations
-
 from datetime import UTC, date, datetime, tzinfo
 from pathlib import Path
 from typing import Any

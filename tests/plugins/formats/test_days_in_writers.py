@@ -1,7 +1,5 @@
 """Every format writes a day as that day."""
 
-from __future__ import annotations
-
 import json
 from datetime import date
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Each reader of text gives the right letters, or a refusal with the line of configuration that reads the file."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

@@ -1,7 +1,5 @@
 """JSON and XML inside a field."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

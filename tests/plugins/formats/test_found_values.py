@@ -1,7 +1,5 @@
 """Typed cells of CSV and workbooks in a form that no option declares."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import pytest

@@ -1,7 +1,5 @@
 """A large value of a form or of an HL7 message is read like a small one, in a few times its size."""
 
-from __future__ import annotations
-
 import json
 import tracemalloc
 from collections.abc import Callable

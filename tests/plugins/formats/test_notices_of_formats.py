@@ -1,7 +1,5 @@
 """A spelling that is right for most receivers holds nothing, and the step can choose another one."""
 
-from __future__ import annotations
-
 from datetime import date
 
 import pytest

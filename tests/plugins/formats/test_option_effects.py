@@ -1,7 +1,5 @@
 """Each option of each format changes a result of a read and of a write, or `esb check` warns of it there."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import date
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """The formats `text`, `jsonl` and `form`, and uploads: curl sends, and aiohttp reads what the targets post."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

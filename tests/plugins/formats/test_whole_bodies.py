@@ -1,7 +1,5 @@
 """No shipped codec reads an empty, cut, doubled or overlong body as one whole message, where its format can tell."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any, Final
 

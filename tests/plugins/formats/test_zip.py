@@ -1,7 +1,5 @@
 """`write = "zip"` packs the fields of a body, and the responses of other systems keep their bytes on the way there."""
 
-from __future__ import annotations
-
 import io
 import zipfile
 from typing import Any

@@ -1,7 +1,5 @@
 """Each reader of ZIP archives finds the names that the packing program meant."""
 
-from __future__ import annotations
-
 import io
 import struct
 import zipfile

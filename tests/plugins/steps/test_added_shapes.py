@@ -1,7 +1,5 @@
 """Adding a `shape` to a read never makes a right result wrong in silence."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A target's check orders XML with one whole validation, and its result does not depend on earlier messages."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 from unittest.mock import Mock

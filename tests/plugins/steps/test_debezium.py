@@ -1,7 +1,5 @@
 """The step `debezium`: each record of a topic becomes a row, is dropped with its reason, or is held."""
 
-from __future__ import annotations
-
 import base64
 from decimal import Decimal
 from typing import Any

@@ -1,7 +1,5 @@
 """When a message is sent and until when: `delay` and `expire`, which count from its acceptance."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A step gets all pages of a list, or holds its message: it never takes a part for the whole."""
 
-from __future__ import annotations
-
 import json
 import logging
 import threading

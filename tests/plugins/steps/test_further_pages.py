@@ -1,7 +1,5 @@
 """The signs by which a response announces a further page."""
 
-from __future__ import annotations
-
 import pytest
 from esb_plugins.steps.paging import further_page, next_link
 

@@ -1,7 +1,5 @@
 """The step `gather` without a bus."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

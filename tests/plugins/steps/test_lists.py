@@ -1,7 +1,5 @@
 """A list is a list with none, one or many items, and a schema takes a document from XML to JSON and back."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from datetime import datetime

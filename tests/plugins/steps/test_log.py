@@ -1,7 +1,5 @@
 """The step `log` writes pseudonyms in the place of hidden values."""
 
-from __future__ import annotations
-
 import logging
 import re
 

@@ -1,7 +1,5 @@
 """A step that hides values holds a message that has the field of its path in another place or spelling."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

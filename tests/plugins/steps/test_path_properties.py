@@ -1,8 +1,6 @@
 """Random documents of HL7, XML and JSON: a change of one path changes nothing else, and one repetition gives what two
 give for the first."""
 
-from __future__ import annotations
-
 import copy
 import json
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The paths of `set` and `remove` reach the same places whether an item came once or twice."""
 
-from __future__ import annotations
-
 import json
 import logging
 

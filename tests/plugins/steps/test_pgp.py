@@ -1,7 +1,5 @@
 """The OpenPGP steps against GnuPG."""
 
-from __future__ import annotations
-
 import random
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """The steps `tokenize`, `encrypt`, `decrypt` and `hash`."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """`types` and `shape` of the step `read` give the same types in each format, to whole bodies and to parts."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """The step `resequence` by itself: whatever order numbers come in, they go on in theirs."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

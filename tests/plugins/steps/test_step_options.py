@@ -1,7 +1,5 @@
 """Each option of each step changes a result, and each step obeys `if` and `bad`."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

@@ -1,7 +1,5 @@
 """Every step in a route: what goes in, what comes out, what is refused."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Claim check: a large body stays in the store, and a small reference travels until somebody wants the whole (R7)."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The step `tap`: the fate of a copy affects neither the message nor its sender."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The step `template`: values stay text in what it makes, and a list is repeated however many items it has."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Units are required: a bare number would be read as seconds by one and as minutes by another."""
 
-from __future__ import annotations
-
 import pytest
 from support.small_configs import BEGIN, lint_messages
 

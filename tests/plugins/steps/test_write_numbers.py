@@ -1,7 +1,5 @@
 """A calculated zero has no sign and a double no exponent, in every writer."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

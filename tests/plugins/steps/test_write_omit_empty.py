@@ -1,7 +1,5 @@
 """`omit_empty` leaves out what has no value, at every level and in every format of trees."""
 
-from __future__ import annotations
-
 import pytest
 from support.written_bodies import written
 

@@ -1,7 +1,5 @@
 """Writers and targets obey the type that a text carries, and never ask where its letters occur."""
 
-from __future__ import annotations
-
 import json
 from datetime import date, datetime
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """The actions of senders and operators. Data enters through the real source of its route."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import shutil

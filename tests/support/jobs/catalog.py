@@ -1,7 +1,5 @@
 """The jobs by the names of their pages. Most have one of three repairs: `edited`, `resent` or `refused`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any

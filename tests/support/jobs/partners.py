@@ -1,7 +1,5 @@
 """The other systems of the jobs. Each action opens or changes one, at the address that its page names."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The contents of a job's targets, without the IDs, ports and times that differ between any two runs."""
 
-from __future__ import annotations
-
 import re
 import sqlite3
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The files of a job's page, and changed copies of its samples."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any

@@ -1,7 +1,5 @@
 """A job, and the folder in which one box, two workers or two nodes run it."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import secrets

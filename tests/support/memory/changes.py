@@ -1,7 +1,5 @@
 """The things that an operator does to the site."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Awaitable, Callable, Sequence
 

@@ -1,7 +1,5 @@
 """The traffic before and after a change, and the result by which each kind of memory shows."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Any
 

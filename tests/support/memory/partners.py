@@ -1,7 +1,5 @@
 """The systems around the project: a database with its replica, and one HTTP server at two addresses."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections import defaultdict
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """A configuration whose routes hold each kind of memory, and edits of its text. `Site` fills in the words with `$`."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from collections.abc import Callable

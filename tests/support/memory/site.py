@@ -1,7 +1,5 @@
 """Runs the project as real processes, and records what plans and starts say."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import secrets

@@ -1,7 +1,5 @@
 """The ways to stop the work of a bus at its database: a proxy before a server, and the locks of an SQLite file."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The jobs with nightly lists. Each knows its page, its tables and its files, and has a plain model of the result."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence

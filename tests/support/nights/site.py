@@ -1,7 +1,5 @@
 """A bus in its own process with its job, its database, a sender, an operator and a reader of the result."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import sqlite3

@@ -1,7 +1,5 @@
 """Lists the differences between the facts that two releases give for one week."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor

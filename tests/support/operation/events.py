@@ -1,7 +1,5 @@
 """Draws the events of a week. They depend only on the job and the seed, never on what a bus has done."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from random import Random
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Everyday configurations, and the rows that their senders have. Both releases must load each of them."""
 
-from __future__ import annotations
-
 from typing import Literal, NamedTuple
 
 BUS_PORT, API_PORT, CHAT_PORT = 8001, 8002, 8003

@@ -2,8 +2,6 @@
 
 A harness would not do. It cannot know when a real source, an alert or a command has finished its work."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import selectors

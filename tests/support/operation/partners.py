@@ -1,7 +1,5 @@
 """The systems around the bus, in the working directory. Each lists what it has got, and the receivers can fail."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Sequence
 from contextlib import closing

@@ -2,8 +2,6 @@
 
 Only the start uses inner names of esb, which each compared release must have."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os

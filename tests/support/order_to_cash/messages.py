@@ -1,7 +1,5 @@
 """The orders of the customers, and the changes that Debezium reports."""
 
-from __future__ import annotations
-
 import base64
 import json
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """The part of Tryton's JSON-RPC that the job uses, in memory. Like Tryton, it takes a second sale with the same reference."""
 
-from __future__ import annotations
-
 import base64
 from collections import defaultdict
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """One HTTP server for a proxy before the ERP, a payment gateway and a log platform. It brings the planned faults."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

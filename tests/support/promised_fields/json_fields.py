@@ -1,7 +1,5 @@
 """Lists the fields of the JSON that a Python type is written as."""
 
-from __future__ import annotations
-
 import ast
 import sys
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence

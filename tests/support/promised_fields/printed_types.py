@@ -2,8 +2,6 @@
 
 It follows each call of a function that takes `as_json`, up to the functions that print. mypy checks the annotations."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 from collections.abc import Iterator

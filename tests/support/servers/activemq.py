@@ -1,7 +1,5 @@
 """ActiveMQ Classic on the loopback, with STOMP and OpenWire. It takes any login."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager

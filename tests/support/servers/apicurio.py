@@ -1,7 +1,5 @@
 """Apicurio Registry on the loopback, with its schemas in memory."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 import tempfile

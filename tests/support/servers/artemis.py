@@ -1,7 +1,5 @@
 """ActiveMQ Artemis on the loopback, with STOMP and its own protocol on one port."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -4,8 +4,6 @@ As a script it prints the packages that are missing, for all servers or the name
 `.ci/download`. It needs no other library.
 """
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from typing import NamedTuple

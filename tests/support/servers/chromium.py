@@ -1,7 +1,5 @@
 """One Chromium for each module of tests."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 import pytest_asyncio

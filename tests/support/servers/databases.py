@@ -1,8 +1,6 @@
 """Debian's PostgreSQL and MariaDB on a port of the loopback, and an SQLite file. Each has one user, `esb`. Tests reach
 them through clients that the adapter does not use."""
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import os

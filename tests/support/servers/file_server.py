@@ -4,8 +4,6 @@ Under root they run as the user `daemon`, so that they need nothing outside thei
 refuses `nobody` where that account is locked.)
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pwd

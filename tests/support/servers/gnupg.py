@@ -1,7 +1,5 @@
 """GnuPG as a partner uses it, with a home in a temporary folder."""
 
-from __future__ import annotations
-
 import subprocess
 import tempfile
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """HAPI FHIR (R4) on the loopback, with Patients and Observations in memory."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """A private Kafka of one node on the loopback, with a port for each kind of login."""
 
-from __future__ import annotations
-
 import secrets
 import socket
 import subprocess

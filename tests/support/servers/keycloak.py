@@ -1,7 +1,5 @@
 """Keycloak on the loopback, in its mode for development, with one realm."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Debian's mosquitto on the loopback, and clients of another system for it."""
 
-from __future__ import annotations
-
 import contextlib
 import getpass
 import queue

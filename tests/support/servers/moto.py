@@ -1,8 +1,6 @@
 """moto on the loopback: SQS, EventBridge and S3. It keeps everything in memory, so a restart would lose the queues; for
 an outage put a `FaultProxy` before it."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

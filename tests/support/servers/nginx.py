@@ -1,7 +1,5 @@
 """Debian's nginx on the loopback, as an old system with files below `/api`."""
 
-from __future__ import annotations
-
 import getpass
 import socket
 import subprocess

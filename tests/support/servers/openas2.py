@@ -1,7 +1,5 @@
 """OpenAS2 on the loopback. One server plays several partners of the bus, which all have the same key."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 from collections.abc import Iterator, Mapping

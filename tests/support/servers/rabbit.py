@@ -1,7 +1,5 @@
 """A private RabbitMQ: a node of its own name, ports and data folder, ended by its process ids."""
 
-from __future__ import annotations
-
 import os
 import re
 import secrets

@@ -1,7 +1,5 @@
 """Debian's Samba on the loopback, as the user of the other file servers and without nmbd."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from pathlib import Path

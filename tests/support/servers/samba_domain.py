@@ -3,8 +3,6 @@
 Its ports are fixed, so that it needs root, and gets an address of its own in 127.0.0.0/8.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -1,7 +1,5 @@
 """The S3 server of SeaweedFS on the loopback, without telemetry. It checks the keys."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import Iterator

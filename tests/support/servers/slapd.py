@@ -1,7 +1,5 @@
 """Debian's slapd on ports of the loopback, with all its files in a temporary folder."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import time

@@ -1,7 +1,5 @@
 """socat as the other side of a TCP connection or a serial line."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -8,8 +8,6 @@ A configuration needs `[secrets] sftp-key = "file:{server.key}"`, and in its sou
 `sftp = "{server.url(folder)}"`, `host_key = "{server.host_key}"` and `key = "secret:sftp-key"`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 from collections.abc import Iterator

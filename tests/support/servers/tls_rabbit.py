@@ -1,7 +1,5 @@
 """A RabbitMQ with a second port for TLS with a certificate of ours, and a virtual host and password that need escaping."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager

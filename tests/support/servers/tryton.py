@@ -1,7 +1,5 @@
 """The ERP Tryton on the loopback, with its module for sales, a company, and a PostgreSQL of its own."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

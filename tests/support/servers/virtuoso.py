@@ -1,7 +1,5 @@
 """Debian's Virtuoso on a port of the loopback: an engine behind ODBC for which esb has no dialect."""
 
-from __future__ import annotations
-
 import subprocess
 import tempfile
 from collections.abc import Iterator

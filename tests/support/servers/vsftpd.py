@@ -3,8 +3,6 @@
 A login of its own would need a system account, so the user is `anonymous`, for whom vsftpd checks a list of passwords.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from pathlib import Path

@@ -2,8 +2,6 @@
 
 The operator is careful but knows only what esb says: they heed each warning, and never ask the judge what to do."""
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Sequence

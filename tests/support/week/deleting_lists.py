@@ -1,7 +1,5 @@
 """A target that is kept equal gets the rows of a file first, and then its list, which deletes the other keys."""
 
-from __future__ import annotations
-
 from math import inf
 
 

@@ -1,7 +1,5 @@
 """The model of a week. It knows what was sent and what the other systems have got, and nothing of the bus."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence

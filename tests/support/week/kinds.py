@@ -1,7 +1,5 @@
 """The kinds of source and of target, and the configuration that joins two of them."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial

@@ -2,8 +2,6 @@
 
 Beside the usual route, the bus replaces the days of a table of sales and exports that table."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from pathlib import Path

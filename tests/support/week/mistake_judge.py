@@ -1,7 +1,5 @@
 """The model of a week with mistakes. It knows the right configuration and the one in force, and nothing of the bus."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import pairwise

@@ -2,8 +2,6 @@
 
 The operator also repairs while another mistake is in force, so a repair can need a repair."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

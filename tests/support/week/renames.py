@@ -1,7 +1,5 @@
 """Routes and targets get other names with `was`. The judge is not told, because the result must be the same."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from support.week import actions

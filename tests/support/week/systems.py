@@ -3,8 +3,6 @@
 Tables and files are real, because their adapters make a repeat harmless, and because a double never gets a part of
 many rows."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import Callable

@@ -2,8 +2,6 @@
 
 Beside the usual route, the bus follows a growing table."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The bus of a week with all that is around it: its folder, its senders, the other systems and the admin API."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager

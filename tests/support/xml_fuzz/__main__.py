@@ -1,7 +1,5 @@
 """Compares the XML readers with lxml for a given time. Goes on after a finding, and then ends with 1."""
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import sys

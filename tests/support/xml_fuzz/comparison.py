@@ -1,7 +1,5 @@
 """Gives a sequence of documents to each reader, and to lxml as a whole. A seed decides everything."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator
 from itertools import groupby

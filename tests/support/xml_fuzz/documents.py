@@ -1,7 +1,5 @@
 """Generates the documents of one sender. They are alike, so that their shape can be learned."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import NamedTuple
 

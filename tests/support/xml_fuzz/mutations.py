@@ -1,7 +1,5 @@
 """Changes documents where a reader assumes something, and where XML has a special rule."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from random import Random

@@ -1,7 +1,5 @@
 """`esb plugin check` notices adapters that lose, double, block, leak or reveal secrets, and passes the right one."""
 
-from __future__ import annotations
-
 import socket
 from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path

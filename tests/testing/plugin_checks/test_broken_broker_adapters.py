@@ -1,8 +1,6 @@
 """`esb plugin check` notices the faults of adapters for a broker, and passes the right ones. The peers are those of the
 manual's example for Redis Streams."""
 
-from __future__ import annotations
-
 from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 

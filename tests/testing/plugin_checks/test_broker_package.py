@@ -1,7 +1,5 @@
 """The package of `esb plugin new --kind broker` keeps every rule, can be installed, and is checked when it is."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

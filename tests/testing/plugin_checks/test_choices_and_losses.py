@@ -1,7 +1,5 @@
 """`esb plugin check` reads back what a codec writes, tries one rule, and reaches a server that the author names."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

@@ -1,7 +1,5 @@
 """A plugin from `esb plugin new` keeps every rule and passes its own test. A broken rule is named."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """A source is started from an older checkpoint. A source that is right on one machine passes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """`esb plugin check` reaches the system in a plugin's example only on request."""
 
-from __future__ import annotations
-
 import select
 import socket
 

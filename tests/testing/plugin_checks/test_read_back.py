@@ -1,7 +1,5 @@
 """`esb plugin check --server` reads back through the source what the target has sent."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

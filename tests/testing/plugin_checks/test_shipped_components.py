@@ -1,7 +1,5 @@
 """Every shipped source, target and codec passes `esb plugin check`."""
 
-from __future__ import annotations
-
 import re
 from concurrent.futures import Future, ThreadPoolExecutor
 

@@ -1,7 +1,5 @@
 """Follows the body into the targets that get copies or requests from a step."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 
 from msgspec.structs import replace

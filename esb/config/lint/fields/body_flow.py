@@ -1,8 +1,6 @@
 """Follows the body of a message through a route: bytes or a tree, changed or not. Reports steps and expressions that
 cannot work on it."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Collection, Iterable, Sequence

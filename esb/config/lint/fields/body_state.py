@@ -1,7 +1,5 @@
 """The facts that a check knows about a body, and how each kind of step changes them. Pure."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from msgspec import Struct

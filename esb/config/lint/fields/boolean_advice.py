@@ -1,7 +1,5 @@
 """The warning for declared booleans that leave as strings, with the setting that converts them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Warns of booleans that a WSDL or a contract declares, and that leave as strings in a format which has booleans."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import cache
 from typing import Final

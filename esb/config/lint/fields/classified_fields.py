@@ -4,8 +4,6 @@ Where it is not certain that a step has removed or protected a field, the field 
 and a missing one is never noticed.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress

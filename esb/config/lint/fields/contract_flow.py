@@ -1,7 +1,5 @@
 """Compares the output of a route with the contract of its recipient: a target, a topic or a following route."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Final

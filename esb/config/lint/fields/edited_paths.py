@@ -1,7 +1,5 @@
 """Warns of paths of `set` and `remove` that can reach nothing, and of texts that a format would not take apart."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Finds the fields of `source`, `part`, `parent` and `var` that an expression reads, and that nothing gives it."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence

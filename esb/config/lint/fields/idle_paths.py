@@ -1,7 +1,5 @@
 """Warns of a path in an option whose spelling matches nothing, and gives the spelling that does."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Follows the known fields of a body through steps, and holds constants against their codes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from decimal import Decimal, InvalidOperation
 from typing import Any, Final

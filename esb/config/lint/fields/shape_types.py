@@ -1,8 +1,6 @@
 """Warns where a `shape` gives a field another type than its use suggests: an amount that is a string, and a code that
 is a number. Also warns where the form of a written list depends on the number of its items."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any, Final

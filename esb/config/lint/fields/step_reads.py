@@ -1,7 +1,5 @@
 """The fields of the body that a step reads: in its options, its map and its decision table."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Final

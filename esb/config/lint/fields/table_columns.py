@@ -1,7 +1,5 @@
 """Finds the fields in expressions that a lookup or a decision table does not have as a column."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Describes the values that are still the strings of a document, and follows them through expressions and maps."""
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice

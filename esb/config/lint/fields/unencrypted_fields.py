@@ -1,7 +1,5 @@
 """Warns where a field with a data class goes to a target without TLS."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress

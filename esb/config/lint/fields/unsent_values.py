@@ -3,8 +3,6 @@
 Follows the steps backwards from each target. None stands for a body of which any part may be used.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """Follows the variables (`local`) through each route, and reports one that is read where no step has set it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Finds the lines of a field list that can check nothing in the body that a step gives them. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

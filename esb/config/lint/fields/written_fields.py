@@ -1,7 +1,5 @@
 """Holds the fields that a map and `set` write against the contract that the result must keep. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Final, Literal, NamedTuple

@@ -1,7 +1,5 @@
 """Finds a placeholder in two braces, as other products write it. In esb that is a literal text. Pure functions."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Finds the places whose values are escaped, by a template or by a later write, and warns of escapes by hand there."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Any

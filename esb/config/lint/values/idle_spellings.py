@@ -1,7 +1,5 @@
 """Finds a `dates`, `true` or `false` of a write that certainly gets no day, or no boolean."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final
 

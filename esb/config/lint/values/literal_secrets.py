@@ -1,7 +1,5 @@
 """Finds secrets that are written in the configuration. Everybody who reads it, its history or a backup sees them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Finds expressions that lose a value silently: a cent, a remainder, or a field that another one hides."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

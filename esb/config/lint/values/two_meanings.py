@@ -1,7 +1,5 @@
 """Warns of expressions that have one meaning for a field that came once, and another when it repeats."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
 

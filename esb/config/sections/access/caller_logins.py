@@ -1,7 +1,5 @@
 """The kinds of `[auth.NAME]` that check callers."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Final

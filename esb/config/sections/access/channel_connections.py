@@ -1,7 +1,5 @@
 """The keys of a connection as a `[notify.NAME]` writes them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

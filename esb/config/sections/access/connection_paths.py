@@ -1,7 +1,5 @@
 """The paths of a connection: those that a use adds to its address, and the files that it names itself."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Mapping

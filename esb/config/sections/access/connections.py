@@ -2,8 +2,6 @@
 
 Each use gets the values that it would have without the connection. So adapters, plans and rights see no difference."""
 
-from __future__ import annotations
-
 import os
 from collections import defaultdict
 from collections.abc import Iterable, Mapping

@@ -1,7 +1,5 @@
 """Finds the routes that may need the header `Cookie` of a caller. It is a login, so the others do not store it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import suppress

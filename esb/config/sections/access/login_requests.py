@@ -1,7 +1,5 @@
 """Reads and checks the requests of the kinds `login` and `oauth2` of `[auth.NAME]`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Final, TypeVar

@@ -1,7 +1,5 @@
 """`[secrets]` and `[auth.NAME]`. Both hold references only; a literal secret is an error."""
 
-from __future__ import annotations
-
 import importlib.util
 import re
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Environments: `routes.prod.toml` beside `routes.toml` changes single values, and is selected by `$ESB_ENV`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final

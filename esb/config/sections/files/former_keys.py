@@ -3,8 +3,6 @@
 A stored configuration gets their present names, because nobody can edit it, and its messages still need it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 

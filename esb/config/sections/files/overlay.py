@@ -1,7 +1,5 @@
 """Overlays values: an environment on the configuration, a route on its template."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 

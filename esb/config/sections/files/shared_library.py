@@ -1,8 +1,6 @@
 """Files from folders that several configurations share. They are copied beside the configuration, so that a change
 of the shared file has no effect until `esb library update`."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """`[template.NAME]`: a route with placeholders, and the routes that are made from it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Keeps each cell of a row within its part of an address: scheme, host, path or query (RFC 3986, section 3). Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Keeps each cell of a row a plain value: never an expression, a secret, a login or a free choice of a file."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Makes the connection, the target, the route and the secrets of each row, as if the files had them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import cache
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Reads the rows of the lookups that have `templates`, with the values that they give to their templates."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Gives each row its own secrets, and checks that no change of a cell can send a secret to another server."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from functools import reduce

@@ -2,8 +2,6 @@
 
 With `when` in place of `on`, the rows have the conditions of a decision table."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence

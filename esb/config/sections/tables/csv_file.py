@@ -4,8 +4,6 @@
 and warns of the traces that a spreadsheet or its user leaves in a table of the configuration.
 """
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_right
 from collections.abc import Collection, Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """`[decision.NAME]`: a decision table from a CSV file whose rows are rules."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from functools import cache
 from pathlib import Path

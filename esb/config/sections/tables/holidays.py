@@ -1,7 +1,5 @@
 """The files of closed days that `addWorkdays` names. They are read with the configuration, and belong to it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The places at which a configuration names a table, and the check of their `editors` and `approvers`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import product
 from typing import Any, Literal

@@ -1,7 +1,5 @@
 """Decides whether the doubts of a planned message hold it, or only give a line of `esb explain`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Final, TypeVar
 

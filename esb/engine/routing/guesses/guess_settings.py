@@ -2,8 +2,6 @@
 
 Their hash tells a correction from an unrelated change, also after a restart."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from hashlib import sha256

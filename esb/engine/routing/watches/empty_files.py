@@ -1,7 +1,5 @@
 """Holds a file without rows where a list of records was expected, such as a nightly export that has only its header."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

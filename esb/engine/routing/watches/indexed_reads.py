@@ -4,8 +4,6 @@ The texts of the route are searched, since a path may also be in a plain option.
 ends at a list or a map, and so counts as a use of the whole.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Compares the documents whose list a split or an `each` reads with the good ones of their route."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

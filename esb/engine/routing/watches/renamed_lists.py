@@ -3,8 +3,6 @@
 A list may be left out of any number of messages, so only another list with its items shows that it has gone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """The points of a route at which expressions read the body, each with all uses of that body."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from itertools import islice
 from typing import Final, NamedTuple

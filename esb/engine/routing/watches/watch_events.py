@@ -1,7 +1,5 @@
 """Brings the messages that the pool plans to the `AbsenceWatch` of the bus, as events without their trees."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """The columns that can hold a value of a user, and how each is sealed. A test names all the other columns."""
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from collections.abc import Callable, Mapping

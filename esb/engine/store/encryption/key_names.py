@@ -4,8 +4,6 @@ The part before the first colon of a scope, and the source of a source message i
 them. These tables are too large to convert at the start, so a transaction converts the rows that it asks for.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Mapping, Sequence
 from typing import Any, Final

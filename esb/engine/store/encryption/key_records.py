@@ -1,7 +1,5 @@
 """The ids of the keys that a store's values may have. Without all of these keys the store is not opened."""
 
-from __future__ import annotations
-
 import sqlite3
 from pathlib import Path
 from typing import Final

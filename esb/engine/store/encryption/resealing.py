@@ -4,8 +4,6 @@ A chunk is read with one statement and written with another, because each statem
 from a busy event loop.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Sequence
 from typing import Any, Final

@@ -1,8 +1,6 @@
 """The connection of an encrypted store: seals the values that statements write, and opens the cells of each row that
 is read. A store without encryption has a plain `sqlite3.Connection`, and none of this runs."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import Iterable, Mapping, Sequence

@@ -1,8 +1,6 @@
 """Finds the values that an SQL statement writes into sealed columns, and has the marks for SQL that compares them.
 Pure. A mark is a comment, so that a store without encryption runs the statement as if it had none."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence

@@ -4,8 +4,6 @@ Each entry is written in the transaction of the change that it counts, so that e
 its end.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections import Counter
 from collections.abc import Iterable, Mapping

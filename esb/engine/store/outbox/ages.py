@@ -2,8 +2,6 @@
 newer.
 """
 
-from __future__ import annotations
-
 import json
 import sqlite3
 import sys

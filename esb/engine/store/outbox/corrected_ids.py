@@ -4,8 +4,6 @@ A target such as Stripe stores its response for each id, and would repeat its re
 A delivery that the target may have carried out keeps its id, because only that id prevents a duplicate.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Mapping, Sequence
 from hashlib import sha256

@@ -3,8 +3,6 @@
 A repeat must be the same batch, also after a crash between the target's response and the commit.
 """
 
-from __future__ import annotations
-
 import re
 import sqlite3
 from collections.abc import Sequence

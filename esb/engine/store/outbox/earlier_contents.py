@@ -1,7 +1,5 @@
 """Tells the repeat of a delivery which contents its target has got before, so that it may replace their file."""
 
-from __future__ import annotations
-
 import sqlite3
 from hashlib import sha256
 from typing import Final

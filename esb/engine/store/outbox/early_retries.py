@@ -1,7 +1,5 @@
 """Makes deliveries due before their next retry, to probe a target and when it works again."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Sequence
 from typing import Final

@@ -2,8 +2,6 @@
 start.
 """
 
-from __future__ import annotations
-
 import sqlite3
 import sys
 from collections.abc import Container, Iterator, Mapping, Sequence, Sized

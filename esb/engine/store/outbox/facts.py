@@ -4,8 +4,6 @@ routing slip, and where a message's processing waits.
 Each fact has its Python beside its SQL, so that the two cannot differ. The encodings are stored, and must not change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import lru_cache
 from hashlib import sha256

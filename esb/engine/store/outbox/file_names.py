@@ -1,7 +1,5 @@
 """The names of received files, in a narrow table that a search reads quickly."""
 
-from __future__ import annotations
-
 import unicodedata
 from collections.abc import Mapping
 from typing import Any

@@ -4,8 +4,6 @@ Such a message has a `free_turn`. While its line is empty, it is stored with its
 line. Otherwise it waits there, like a message of a route with `order_by`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ decision on their idempotency key, and the list of nodes.
 A bus that runs alone afterwards takes all of that work back.
 """
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import Mapping

@@ -2,8 +2,6 @@
 owner changed.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Sequence
 from typing import Final

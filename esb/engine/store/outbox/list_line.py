@@ -4,8 +4,6 @@ All lists have the order key ANY_KEY, because a list may contain any record. So 
 the target: a list waits for each earlier record, and a record for each earlier list. `seq` says which is earlier.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from typing import Final
 

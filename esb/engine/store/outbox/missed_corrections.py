@@ -4,8 +4,6 @@ correction.
 A correction reaches only the called message. Bodies are numbered in their order, so their rows tell which is older.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from typing import Any, Final
 

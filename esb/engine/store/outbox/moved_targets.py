@@ -4,8 +4,6 @@ those of NEW.
 Only waiting deliveries are rewritten. Delivered and held ones keep the removed target, until they are sent again.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Collection
 

@@ -5,8 +5,6 @@ its keys may come from requests or from a million rows. So its release only mark
 the commit that makes them.
 """
 
-from __future__ import annotations
-
 import json
 import sqlite3
 import sys

@@ -7,8 +7,6 @@ The stops of a routing slip are such a line, which goes from target to target. T
 crosses the other lines of its target: see `list_line.py`.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable, Mapping, Sequence
 from itertools import takewhile

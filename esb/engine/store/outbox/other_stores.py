@@ -1,7 +1,5 @@
 """Reads the stores of the other workers. Rows order the messages of one store, and times order those of two."""
 
-from __future__ import annotations
-
 import sqlite3
 import sys
 import weakref

@@ -1,7 +1,5 @@
 """Checks whether a resent message would overwrite newer data that another worker process or cluster node has sent."""
 
-from __future__ import annotations
-
 import sqlite3
 import sys
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence

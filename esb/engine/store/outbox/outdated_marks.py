@@ -4,8 +4,6 @@ The mark is the column `is_outdated` of `held`. So the stored counts know it, it
 release or another failure removes it.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from typing import Final
 

@@ -3,8 +3,6 @@
 A further release would make the earlier calls again, only to undo them.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from typing import Final
 

@@ -4,8 +4,6 @@ The response travels in the delivery's values, because another node may deliver 
 read, so the store keeps it only in `sent`.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Mapping
 from typing import Final

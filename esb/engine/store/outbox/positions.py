@@ -3,8 +3,6 @@
 They are rows of the table `cursor`, written in the transaction of their messages.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Collection, Iterable, Mapping, Sequence
 

@@ -2,8 +2,6 @@
 lists. This is the one definition of a record.
 """
 
-from __future__ import annotations
-
 import re
 import sqlite3
 import zlib

@@ -3,8 +3,6 @@
 Each is written in the transaction of its message, beside the accounting.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import msgspec

@@ -1,7 +1,5 @@
 """Saves the attempts and answers of requests that have ended in memory, in the transaction that inserts their rows."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

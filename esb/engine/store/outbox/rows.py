@@ -1,7 +1,5 @@
 """Builds the rows of new messages before their transaction begins, and decodes the packed cells of stored rows."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import re

@@ -1,7 +1,5 @@
 """One transaction: the writing connection, the time, and its accounting entries."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Collection, Generator, Iterable, Mapping, Sequence

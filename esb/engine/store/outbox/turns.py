@@ -8,8 +8,6 @@ The routes before an ordered target share a line, which `free_turns.py` lets mos
 waits while an earlier list is being split, whose parts go before it.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The accounting of messages that were delivered without being saved."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 

@@ -6,8 +6,6 @@ reads the deliveries that the index lacks. So its answer does not depend on how 
 store of an older format too.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import sqlite3

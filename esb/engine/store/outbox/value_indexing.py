@@ -5,8 +5,6 @@ Deliveries are added while a held item waits for a newer value, and when they ar
 large body, only the keys of held items are added before it is pruned: all its rows would cost as much as sending them.
 """
 
-from __future__ import annotations
-
 import json
 import sqlite3
 import sys

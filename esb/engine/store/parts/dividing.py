@@ -1,7 +1,5 @@
 """Divides a part of many rows in the store. The accounting does not change, because it has counted the rows."""
 
-from __future__ import annotations
-
 import sqlite3
 from bisect import bisect_right
 from collections.abc import Container, Iterator, Sequence

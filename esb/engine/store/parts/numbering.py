@@ -1,8 +1,6 @@
 """Builds the rows of a chunk that has parts of many rows. Each row gets the numbers that follow from its place in the
 split, so that it has them also after its part is divided."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

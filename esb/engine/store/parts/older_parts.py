@@ -4,8 +4,6 @@ Such a part counts as one message, has no reserved numbers, and gave its rows ot
 have left a delivery. Its rows keep those IDs, and are counted when it is divided.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from typing import Final

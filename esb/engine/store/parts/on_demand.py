@@ -3,8 +3,6 @@
 So the query or the change meets only single rows.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial

@@ -3,8 +3,6 @@
 The part may have been divided while it was under way, and its failed rows need messages of their own.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Mapping, Sequence
 from itertools import accumulate

@@ -1,7 +1,5 @@
 """The table `joined`, which lists the parts of many rows, and the checks by which a query asks for single rows."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from bisect import bisect_left

@@ -1,7 +1,5 @@
 """The idempotency keys (`once`) of the rows in a part. A row is joined with others only if its key is new."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import Mapping, Sequence

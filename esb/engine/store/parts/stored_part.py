@@ -1,7 +1,5 @@
 """Reads a part of many rows, and computes the rows of the tables for some of its rows. Writes nothing."""
 
-from __future__ import annotations
-
 import re
 import sqlite3
 from collections.abc import Mapping, Sequence

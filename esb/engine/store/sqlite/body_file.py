@@ -1,7 +1,5 @@
 """The file of one large body. All code reads bodies through it, and none opens such a file itself."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import hashlib

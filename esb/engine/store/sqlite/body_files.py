@@ -1,7 +1,5 @@
 """Large bodies as files: each is named by its row number and written before the row."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hashlib

@@ -1,8 +1,6 @@
 """The table `body`. No other module names the column with the content: they write through `insert`, and read through
 the functions here. The connection of an encrypted store seals and opens it; `body_file.py` reads large bodies."""
 
-from __future__ import annotations
-
 import sqlite3
 from pathlib import Path
 from typing import Final

@@ -4,8 +4,6 @@ Each statement releases the interpreter lock and has to win it back from a busy 
 to bind. So rows are inserted by the hundred, and a value that they all share is bound once.
 """
 
-from __future__ import annotations
-
 import re
 import sqlite3
 from collections.abc import Sequence

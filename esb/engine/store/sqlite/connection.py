@@ -1,7 +1,5 @@
 """The one connection that writes, in its own thread. It is opened again when it has failed."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import sqlite3

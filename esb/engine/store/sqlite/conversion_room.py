@@ -1,7 +1,5 @@
 """The free disk space that a conversion of the store needs, and the check before it begins."""
 
-from __future__ import annotations
-
 import math
 import shutil
 import sqlite3

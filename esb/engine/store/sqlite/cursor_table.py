@@ -4,8 +4,6 @@ An owner is a source, whose values are its checkpoints, or a part of the bus tha
 replays, members. The name of a source begins with "route.", and no other owner's name does.
 """
 
-from __future__ import annotations
-
 import sqlite3
 
 from esb.engine.store.encryption.sealing import index_of

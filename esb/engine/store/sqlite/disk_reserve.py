@@ -1,7 +1,5 @@
 """Disk space for the store: a reserved file is deleted when the disk is full, so that outcomes can still be written."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import os

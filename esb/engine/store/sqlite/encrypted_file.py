@@ -7,8 +7,6 @@ whether it is the last one, so a chunk that is changed, moved or missing is noti
 it may be empty. The CRC lets a backup notice damage without the key.
 """
 
-from __future__ import annotations
-
 import os
 import zlib
 from collections.abc import Callable, Iterator

@@ -5,8 +5,6 @@ commits. SQLite's own locks do not suffice: a process loses them when it closes 
 after a route or a plugin has read it. So the store also sets locks that belong to a descriptor of its own.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import struct

@@ -7,8 +7,6 @@ The file grows when all slots are in use, so no target can take the slots of ano
 begin: each method that records raises StoreError then.
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import logging

@@ -1,7 +1,5 @@
 """Where the stores of one bus are: one in its data folder, or one for each of its workers."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 from collections.abc import Iterator

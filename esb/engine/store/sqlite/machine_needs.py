@@ -1,8 +1,6 @@
 """What a store needs from its machine, with the cure for each need. A start refuses a machine that lacks one of them,
 and `esb doctor` shows the same list."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

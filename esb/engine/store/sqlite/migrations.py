@@ -1,8 +1,6 @@
 """The versions of the schema since the first release. Each migration is one transaction: an interrupted one leaves the
 store old or new, never between. A store of a newer version is refused."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable, Iterator
 from pathlib import Path

@@ -8,8 +8,6 @@
 A damaged cell stays as it is. It must not keep the bus from starting, and each query of it reports the damage.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import suppress
 from functools import lru_cache, partial

@@ -4,8 +4,6 @@ Such a message did not record that the step had counted its number, so after a r
 migration saves the little that is known in its decision log.
 """
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from contextlib import suppress

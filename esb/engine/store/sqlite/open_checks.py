@@ -1,7 +1,5 @@
 """Opening a store: one process, a local disk, the right settings, a sound file. No file is ever replaced."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

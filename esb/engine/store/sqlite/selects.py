@@ -1,7 +1,5 @@
 """Reads rows: their cells by name, a single value, and many rows in one step."""
 
-from __future__ import annotations
-
 import re
 import sqlite3
 from collections.abc import Mapping, Sequence

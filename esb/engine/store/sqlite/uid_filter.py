@@ -3,8 +3,6 @@
 So a new message reads no page of the large index.
 """
 
-from __future__ import annotations
-
 import sqlite3
 import struct
 from collections.abc import Iterable, Sequence

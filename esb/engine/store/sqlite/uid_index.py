@@ -9,8 +9,6 @@ page there takes many changes at once. An entry is only a hint, and the uid in t
 An entry stays after its message is pruned while the ledger has a source message id that is found by it.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Sequence
 

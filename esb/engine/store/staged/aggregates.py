@@ -1,8 +1,6 @@
 """The state of stateful steps: aggregation groups and their items. The groups, the states of the messages and the
 aggregated messages are written in one transaction."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Counts and wakes the aggregation groups that stay open after their split, because they wait for its failed parts."""
 
-from __future__ import annotations
-
 import sqlite3
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 They become its requests from before a release, so the rules of a release decide about each (`final_answers.py`).
 """
 
-from __future__ import annotations
-
 import sqlite3
 from typing import Final
 

@@ -1,8 +1,6 @@
 """Saves how many rows a whole list has deleted, and gives its message a delivery for each row that it could not
 delete and each group that it has left out, in the transaction of the list's outcome."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from itertools import accumulate

@@ -1,7 +1,5 @@
 """Stores the edited bodies of messages and deliveries. The original is kept beside the last edit."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -4,8 +4,6 @@ A subscriber's message is as old as the message that has published its event, an
 message that its source has read late is as old as its `as_of`.
 """
 
-from __future__ import annotations
-
 import sqlite3
 import sys
 from bisect import bisect_left

@@ -1,7 +1,5 @@
 """Remembers the rows of files that had a fault, so that the corrected file is recognised when it arrives."""
 
-from __future__ import annotations
-
 import logging
 import re
 import sqlite3

@@ -4,8 +4,6 @@ A release may be planned by a configuration whose steps have other numbers. So t
 negative step numbers, the latest run first. A new request finds its row by its fingerprint, or else by its label.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Finds the latest lookups that a target has answered with data."""
 
-from __future__ import annotations
-
 import sqlite3
 from http import HTTPStatus
 from typing import Final

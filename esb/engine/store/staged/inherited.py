@@ -4,8 +4,6 @@ Queries read these columns of `message m` through the expressions here, and call
 (`tests/repository/test_inherited_columns.py`). Pruning deletes a parent only after its last part.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from functools import cache, partial
 from typing import Final

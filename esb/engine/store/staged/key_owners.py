@@ -1,7 +1,5 @@
 """Deliveries to the node that owns the key of a stateful step. They may outlive the step, and the group."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from esb.engine.store.outbox import transitions

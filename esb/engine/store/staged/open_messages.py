@@ -1,7 +1,5 @@
 """Reads stored messages with all that their planning needs, and their rejected parts."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Finds the work that a message has passed on to its parts, its group or another route."""
 
-from __future__ import annotations
-
 import sqlite3
 from typing import Final
 

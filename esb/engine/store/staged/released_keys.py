@@ -3,8 +3,6 @@
 A message may be held before it has a key, and an edit may give it another one. `part_keys.py` has the keys of parts.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec.structs import replace

@@ -1,8 +1,6 @@
 """Replies that come from messages made of another one: for the route that called it, and for the sender that waits.
 Each is saved in the transaction of the plan or delivery that produced it."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Sequence
 from typing import Protocol

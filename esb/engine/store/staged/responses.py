@@ -1,8 +1,6 @@
 """Makes a message of a target's response, for the route that the recipient's `response` names. It is written with the
 outcome of the delivery and planned later, so that no failure of that route repeats the delivery."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

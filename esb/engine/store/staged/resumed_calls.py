@@ -1,7 +1,5 @@
 """A released message that calls a route again: its earlier message there goes on where it has failed."""
 
-from __future__ import annotations
-
 import sqlite3
 from typing import Final, NamedTuple
 

@@ -2,8 +2,6 @@
 
 Only lines, names and cells connect the two files. The reason of a bad row is lost when an operator discards it."""
 
-from __future__ import annotations
-
 import re
 import sqlite3
 from collections import Counter

@@ -1,7 +1,5 @@
 """Reads the state of a message in a step that sends its requests one after the other."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple

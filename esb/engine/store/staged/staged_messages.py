@@ -1,7 +1,5 @@
 """The part of a store that reads staged messages and commits their progress."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field

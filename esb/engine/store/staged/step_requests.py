@@ -1,8 +1,6 @@
 """Requests that a step makes for a message: each is a delivery that the message waits for, and its answer is stored
 beside it."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple, Protocol

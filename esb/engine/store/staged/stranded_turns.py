@@ -3,8 +3,6 @@
 Each of them would be parked when its turn comes, so that a key with a thousand messages would need a thousand releases.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from typing import Final
 

@@ -4,8 +4,6 @@ subscription.
 Events have numbers of their own, because row numbers of messages are given out before they are written.
 """
 
-from __future__ import annotations
-
 import heapq
 import sqlite3
 from collections.abc import Callable, Mapping, Sequence

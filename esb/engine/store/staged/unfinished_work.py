@@ -1,7 +1,5 @@
 """Reads and ends the work that is left of a request, and of the messages that were made of it in these routes."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Collection, Sequence
 from typing import Any, Final

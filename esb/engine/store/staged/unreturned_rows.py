@@ -1,7 +1,5 @@
 """The rows that a target has refused, and that the source of their file has yet to write into its file of bad rows."""
 
-from __future__ import annotations
-
 import sqlite3
 from typing import Final
 

@@ -4,8 +4,6 @@ older messages queued there.
 The node's own connection cannot tell. After a freeze or a cut it is lost for seconds, although the broker answers.
 """
 
-from __future__ import annotations
-
 import asyncio
 from time import monotonic
 from typing import Final

@@ -3,8 +3,6 @@
 None of them may be refused.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 

@@ -2,8 +2,6 @@
 queue, and the answers, which are control messages.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress

@@ -6,8 +6,6 @@ Each group of routes with a home has one, a quorum queue that is named after its
 follow a home that moves. Every node saves the inboxes of earlier configurations too, and goes on reading them.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager, suppress

@@ -7,8 +7,6 @@ node collects tickets. A deposit is lost if a later frame has reached the home, 
 Release 0.7 saved no tickets. For a deposit that it has stored, the stored message counts as one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import Counter

@@ -6,8 +6,6 @@ No node knows which came first. So the home saves the order keys that it accepts
 The index of newest values cannot answer this: a waiting message has no age, and the order of any target counts.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator, Sequence
 from functools import partial

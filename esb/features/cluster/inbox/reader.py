@@ -2,8 +2,6 @@
 their order, and answers those nodes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Mapping, Sequence

@@ -4,8 +4,6 @@ A repeat must get the first result, which only the store of the first message ha
 node that has received them. So do the messages of callers who wait only for the commit: see `idempotency_keys.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

@@ -4,8 +4,6 @@ A frame is acknowledged when all its deliveries have an outcome on disk, so that
 dies. Deliveries without a lane return to their origin node.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import deque

@@ -1,7 +1,5 @@
 """One node of a group on RabbitMQ. Each target has a queue between the outbox and the lanes, shared by all nodes."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import logging

@@ -4,8 +4,6 @@ Before 2.0, routes that reached one order only behind a copy, a request or an ev
 have one home since then. A route that moved would leave its waiting messages, its keys and its newest values behind.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator, Mapping
 from typing import Final

@@ -4,8 +4,6 @@ Each resource of such a route has a chain of permanent locks at the broker, and 
 A move adds a lock. Every node saves the chains, so it works without the broker, and restores them at an empty broker.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Iterator, Sequence

@@ -4,8 +4,6 @@ A node requests a key at the key's partition, where one node at a time decides. 
 it, so that any of them can decide next. A request without a reply is repeated.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence

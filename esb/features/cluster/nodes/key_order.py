@@ -1,8 +1,6 @@
 """Order keys at the node that delivers: deliveries of one key start one after the other, whichever nodes they are
 from."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator
 from itertools import islice

@@ -4,8 +4,6 @@ All routes with state use the same partitions. A partition belongs to the first 
 is away, because its store has the aggregation groups. It becomes free when an operator removes the node from the group.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import logging

@@ -4,8 +4,6 @@ Any node accepts a message. In front of a step with state, the message ends at t
 route. This delivery passes through the partition queue of the key like any other, and becomes a message of the owner.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ source then runs at every node (a split brain), unless it is declared to wait. A
 it is opened, and closed again if it asks for its checkpoint.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable

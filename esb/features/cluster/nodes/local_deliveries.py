@@ -1,7 +1,5 @@
 """Selects the deliveries that a node sends itself: at their home, or while the broker is away."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Collection, Sequence
 

@@ -1,7 +1,5 @@
 """Idempotency keys whose messages may be lost: their node was forgotten, or was restored from an earlier copy."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -3,8 +3,6 @@
 `MemberList` has no clock and does no I/O: the time is passed in, and `membership.py` sends and stores.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import Literal

@@ -1,7 +1,5 @@
 """The other nodes of the group, over the control channel: heartbeats, requests, and actions that apply to all nodes."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence

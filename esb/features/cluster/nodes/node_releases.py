@@ -1,7 +1,5 @@
 """The releases of the other nodes, by which a node refuses those that are too old."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from esb.admin.api.releases import TOO_OLD_CODE, is_too_old, read_release

@@ -1,7 +1,5 @@
 """Turns stored pauses into notices for the group. A bus that runs alone makes none."""
 
-from __future__ import annotations
-
 import sqlite3
 
 from esb.engine.pauses import BEFORE_ALL

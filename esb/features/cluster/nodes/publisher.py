@@ -4,8 +4,6 @@ Deliveries with an order key go to the partition queue of their key, which one n
 keep their order. While the broker is away, deliveries that need no other node go straight to the lane.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Sequence

@@ -4,8 +4,6 @@ Many sources begin before their checkpoint, to find late rows, and rely on the s
 So the digests of the newest ids are a part of the position.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import sys

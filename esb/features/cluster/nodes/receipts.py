@@ -1,8 +1,6 @@
 """Receipts with the outcomes of other nodes' deliveries: stored here before the frame is acknowledged, then sent to the
 origin node."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import logging

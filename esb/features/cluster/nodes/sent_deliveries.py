@@ -1,8 +1,6 @@
 """Deliveries of this node that the broker has: their rows stay in the outbox until a receipt with the outcome
 arrives."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import logging

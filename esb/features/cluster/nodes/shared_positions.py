@@ -8,8 +8,6 @@ So the ids get a new suffix from there on. Shipped sources need none: their ids 
 Nor does a source that `rereads`. `plugin_ids.py` keeps the messages of different stores apart.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import logging

@@ -1,7 +1,5 @@
 """Keeps the register at the broker, so that a new node gives each part the stored name that it has in the group."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

@@ -4,8 +4,6 @@ The mark reveals a start from an old snapshot. It also reveals a split brain, in
 this process still runs. And it says what is lost with the store.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Events between buses: publishes this group's events to its topic exchange, and receives the events of other buses."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable, Collection, Sequence

@@ -1,7 +1,5 @@
 """Frames that were received and not acknowledged yet, with the state of each of their deliveries."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Awaitable, Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Repeats a write until it succeeds: for outcomes that must not be lost while the store or its disk is in trouble."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

@@ -8,8 +8,6 @@ aio-pika's robust connection is not used: it keeps queues by weak reference and 
 connection.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import random

@@ -7,8 +7,6 @@ aiormq also logs each loss, with a traceback for each connection. Those records 
 broker reports the loss once, with its reason.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from typing import Any

@@ -7,8 +7,6 @@ exists. It would not be faster either: at full load a message between nodes carr
 costs 0.5% of the CPU time (benchmarks/cluster.py). The adapter would lose half of its rate with aio-pika.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Consuming queues: each consumer is recorded here and started again on every new connection."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable

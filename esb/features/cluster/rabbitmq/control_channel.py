@@ -4,8 +4,6 @@ The channel has a connection of its own, so that trouble here never affects deli
 that was away asks again when it is back.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import random

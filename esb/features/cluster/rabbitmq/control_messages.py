@@ -4,8 +4,6 @@ They are MessagePack arrays, as in `wire_format`: a later version adds fields at
 JSON, as the admin API returns it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TypeVar
 

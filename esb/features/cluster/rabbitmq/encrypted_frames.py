@@ -4,8 +4,6 @@
 lacks the key uses the outline to return deliveries to their origin, to record outcomes and to see heartbeats.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from functools import lru_cache

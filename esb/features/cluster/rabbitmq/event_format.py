@@ -1,7 +1,5 @@
 """An event as an AMQP message. Values that are too long for their usual place travel in headers of esb."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from datetime import UTC, datetime

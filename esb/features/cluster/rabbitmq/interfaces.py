@@ -1,8 +1,6 @@
 """The interface between the cluster and its broker: frames with confirms and acknowledgements, locks, control
 messages."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection
 from typing import Protocol
 

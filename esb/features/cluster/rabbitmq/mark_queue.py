@@ -1,7 +1,5 @@
 """Reads the mark of a node: the one record in a queue that keeps only its newest."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

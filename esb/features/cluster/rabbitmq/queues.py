@@ -1,8 +1,6 @@
 """The queues of the bus at the broker: declared at each connection, checked regularly, and declared again when one is
 gone."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import logging

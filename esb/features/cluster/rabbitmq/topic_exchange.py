@@ -3,8 +3,6 @@
 Each has a connection of its own, so that neither delays deliveries.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence

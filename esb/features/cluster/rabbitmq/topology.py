@@ -1,7 +1,5 @@
 """The names and arguments of all queues, exchanges and locks of a group."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Sequence

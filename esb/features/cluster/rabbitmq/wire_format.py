@@ -5,8 +5,6 @@ A later version adds fields at the end of an array. An older frame is read with 
 one is refused.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Protocol, TypeVar
 

@@ -1,7 +1,5 @@
 """Deliveries that were sent to the broker and wait for their receipts, and the receipts that this node owes others."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Mapping, Sequence
 from typing import Literal

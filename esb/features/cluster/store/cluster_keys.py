@@ -1,7 +1,5 @@
 """Idempotency keys of a group: which node owns a key, and which messages wait to learn whether theirs is new."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable, Collection, Sequence
 

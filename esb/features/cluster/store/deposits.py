@@ -7,8 +7,6 @@ under another id than its sender has got, as in the quarantine, it saves that id
 Different bodies with one idempotency key get one id, so their records here have the id `ID.VARIANT`.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterable, Mapping, Sequence
 from hashlib import sha256

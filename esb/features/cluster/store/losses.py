@@ -1,7 +1,5 @@
 """The losses of forgotten nodes, as JSON by the id of the node. They stay when the bus leaves its group."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Mapping
 from typing import Final

@@ -4,8 +4,6 @@ The store saves each mark before the broker gets it, so that a sound store is ne
 value of a message.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Sequence
 from typing import Final, Literal

@@ -1,7 +1,5 @@
 """Events that the broker does not take. Each has a row among the cursors, with the reason, as long as it is kept."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """Refuses a draft that names programs, Python code, secrets or files that the configuration on disk does not allow."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys

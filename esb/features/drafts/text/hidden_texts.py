@@ -1,7 +1,5 @@
 """Replaces the secret values of a TOML text by marks such as `"***412"`, and puts them back after an edit."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress

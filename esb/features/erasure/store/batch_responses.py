@@ -1,7 +1,5 @@
 """Finds and erases the response to a batch. Each member has a copy of it, which may repeat the data of all members."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections import defaultdict
 from collections.abc import Collection

@@ -1,8 +1,6 @@
 """Searches content for a value in any spelling. The content is decoded, unescaped and folded, so that the spellings
 need no list, and may be nested. Pure."""
 
-from __future__ import annotations
-
 import html
 import lzma
 import re

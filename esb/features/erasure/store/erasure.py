@@ -4,8 +4,6 @@ and each outcome can be looked up.
 A shared message is erased when it has ended. Until then the erasure is remembered, like one that a hold delays.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence

@@ -4,8 +4,6 @@ A message is the subject's own when it has the key with no other value, or is ma
 when it may have other people's data too: the file of which a part has the key, or a group with one such member.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence

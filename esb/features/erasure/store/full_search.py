@@ -2,8 +2,6 @@
 files of the data folder, and the tests. It reads a few rows at a time, so that it never holds up the writer. Never
 writes."""
 
-from __future__ import annotations
-
 import os
 import sqlite3
 from collections.abc import Iterator, Mapping, Sequence

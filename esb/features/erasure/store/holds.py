@@ -1,7 +1,5 @@
 """Legal holds: the messages of a subject or of a route, which nothing may delete."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Collection, Mapping
 from functools import cache, partial

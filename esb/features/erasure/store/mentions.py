@@ -4,8 +4,6 @@ It can be in the name of a shared file that its parts have inherited, and in the
 has from its batch.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable, Collection, Iterator
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """A subject, and the search for its value in texts and bytes."""
 
-from __future__ import annotations
-
 import json
 import re
 import unicodedata

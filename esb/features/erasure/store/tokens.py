@@ -1,7 +1,5 @@
 """The tokens and hashes that the steps of a configuration make of a value. They name the person as the value does."""
 
-from __future__ import annotations
-
 import re
 import sqlite3
 from collections.abc import Callable, Iterable, Iterator

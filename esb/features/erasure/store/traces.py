@@ -1,7 +1,5 @@
 """Removes what erased messages have left outside their own rows: keys, responses, examples and reasons."""
 
-from __future__ import annotations
-
 import hashlib
 import sqlite3
 from collections.abc import Collection, Mapping

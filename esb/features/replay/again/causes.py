@@ -4,8 +4,6 @@ The message is planned with each configuration that has run since it came. A pre
 causes that an operator has chosen.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from collections.abc import AsyncIterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """`esb messages replay --process-again`: prints the preview, asks, and follows the run."""
 
-from __future__ import annotations
-
 import os
 import shlex
 from collections.abc import Mapping, Sequence

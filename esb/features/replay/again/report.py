@@ -1,7 +1,5 @@
 """The preview as commands and pages get it. This module loads no engine."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from itertools import dropwhile
 from typing import Annotated, Final, TypedDict

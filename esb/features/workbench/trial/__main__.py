@@ -1,7 +1,5 @@
 """The process: reads jobs from standard input, and writes their results to standard output."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

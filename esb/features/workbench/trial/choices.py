@@ -1,8 +1,6 @@
 """Finds the fields of a route's maps that the sender's schema has in a choice, and their counterparts in the other
 branches: `xs:choice`, derived types, `oneOf` and `anyOf`."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The errors of a sample, each at its line and with the items that have caused it. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress

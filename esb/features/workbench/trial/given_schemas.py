@@ -1,7 +1,5 @@
 """Makes a contract of the schema files that a person has given, and names it in the text of the route."""
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Mapping, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """A job for the workbench's trial process, and the samples that this process remembers."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final, Literal
 

@@ -1,7 +1,5 @@
 """The fields of a sample that are the likeliest sources of one field of the result. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from heapq import nlargest
 from typing import Final

@@ -1,8 +1,6 @@
 """Loads the configuration with the text of the editor. A line of a map that has an error is left out, so that the other
 lines still give their result and their errors."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial

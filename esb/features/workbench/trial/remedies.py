@@ -1,7 +1,5 @@
 """Edits of the editor's text that mend an error of a map, or settle a guess. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property

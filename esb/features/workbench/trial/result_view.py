@@ -1,7 +1,5 @@
 """A result as rows with the marks of its differences, and as a text. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import count

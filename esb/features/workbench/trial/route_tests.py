@@ -1,7 +1,5 @@
 """Runs the tests of a route with the text of the editor, as `esb test` would after saving."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """Plans a sample with the text of the editor, and describes its fields, its results and its errors."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Makes tests of samples, and samples of the tests of a route."""
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Iterator, Mapping

@@ -2,8 +2,6 @@
 
 The items of a list are shown as one, with the fields of all. Items that a qualifier tells apart are shown each."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The services of a trial. They have no secret and no stored body, and their maps go on after an error."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial

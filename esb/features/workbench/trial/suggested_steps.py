@@ -1,7 +1,5 @@
 """Puts suggested steps into a route that has steps, cases and targets of its own, so that these go on working."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import count

@@ -1,7 +1,5 @@
 """Writes texts for the editor: the first one of a new route, and the maps that the samples suggest."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Mapping, Sequence

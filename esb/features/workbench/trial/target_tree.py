@@ -2,8 +2,6 @@
 
 A shape may contain itself, so only the opened levels are described."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The variants of the samples that the text of the editor refuses, each with its line and its remedies."""
 
-from __future__ import annotations
-
 import base64
 from pathlib import PurePath
 

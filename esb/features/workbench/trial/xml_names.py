@@ -1,7 +1,5 @@
 """Gives the tree of a compared XML document the names that a map writes: `c:No` for `No` in the namespace of `c`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

@@ -3,8 +3,6 @@
 A route has former stores after the number of workers has changed, which may happen between a crash and the return.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Sequence
 from functools import partial

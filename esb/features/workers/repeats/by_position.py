@@ -3,8 +3,6 @@
 The stores are read directly: a partition moves because its worker is away.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from collections.abc import Mapping, Sequence

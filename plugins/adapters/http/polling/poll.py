@@ -2,8 +2,6 @@
 
 The client is imported when it is needed, because this module is loaded with the source `http` too."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial

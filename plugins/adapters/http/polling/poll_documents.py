@@ -1,7 +1,5 @@
 """Recognises a page of a poll that is not the expected document, and reports it by its form."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping

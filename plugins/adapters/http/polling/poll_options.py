@@ -1,7 +1,5 @@
 """The options of the source `poll`, and their check."""
 
-from __future__ import annotations
-
 import re
 from datetime import UTC
 from typing import Final, Literal

@@ -1,7 +1,5 @@
 """Reads the saved position of a poll, and the reset of an operator. Pure functions."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from datetime import UTC
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Builds the body of a poll by POST, and puts the number or the cursor of a page into its request."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Final

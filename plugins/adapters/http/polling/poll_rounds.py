@@ -1,7 +1,5 @@
 """Starts the polls of the source `poll`, and chooses their time windows."""
 
-from __future__ import annotations
-
 from typing import Final
 from zoneinfo import ZoneInfo
 

@@ -1,7 +1,5 @@
 """The values that a poll remembers, such as the time of the latest item. Pure functions."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime

@@ -1,8 +1,6 @@
 """The time window of a poll: from the end of the last complete poll until now. Pure functions. Times are whole seconds
 since the epoch."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, tzinfo
 from email.utils import parsedate_to_datetime
 from typing import Any

@@ -1,7 +1,5 @@
 """Goes through the pages of one poll, and commits the position of the source with their items."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from decimal import Decimal
 from typing import Any, Final, NoReturn

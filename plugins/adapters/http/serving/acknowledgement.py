@@ -2,8 +2,6 @@
 
 This is the most frequent response, so its head is written as one text."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import datetime
 from http import HTTPStatus

@@ -1,7 +1,5 @@
 """Reads and decompresses the body of a request, within limits for size and time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import aclosing

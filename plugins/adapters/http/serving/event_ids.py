@@ -1,7 +1,5 @@
 """Finds the id of a webhook's event, which stays the same when the sender tries again."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """A listener: a port with its TLS that several http sources share. It passes each request to its route."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, aclosing

@@ -1,7 +1,5 @@
 """Checks the login of a request to a listener, for the sources `http` and `soap`."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Mapping, Sequence

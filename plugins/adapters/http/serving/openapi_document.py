@@ -1,7 +1,5 @@
 """Builds the OpenAPI document of a listener. It contains the routes to which the caller may send."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Error responses: problem+json (RFC 9457) with the error codes of esb, and without internal details."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Parses and checks the headers and the query of a request. Pure functions."""
 
-from __future__ import annotations
-
 import codecs
 import hashlib
 import hmac

@@ -1,7 +1,5 @@
 """Handles the requests of one route: converts a request to a message, and the result of `accept` to the response."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from collections.abc import AsyncGenerator, Mapping

@@ -1,7 +1,5 @@
 """Matches requests to routes. Literal segments take precedence over parameters. Pure functions."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from types import EllipsisType

@@ -1,7 +1,5 @@
 """The aiohttp server with additional limits for headers and connections, and with our error responses."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

@@ -1,8 +1,6 @@
 """Ends a connection that receives too much. The drivers of servers read a whole result before they return a row, and no
 LIMIT applies to the size of a row, to RETURNING or to a procedure."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -4,8 +4,6 @@ A database gives one general state to faults of a row and to faults of its own. 
 apart.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

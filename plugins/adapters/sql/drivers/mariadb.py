@@ -1,7 +1,5 @@
 """A connection to MariaDB, by asyncmy."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

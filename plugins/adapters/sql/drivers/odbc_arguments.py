@@ -1,7 +1,5 @@
 """Reads the parameters of a procedure from the catalogue of a database behind ODBC."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import date, datetime, time
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Decides the form and the type in which pyodbc sends each value, and which rows share a request. Pure functions."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from datetime import datetime, time

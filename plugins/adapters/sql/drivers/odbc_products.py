@@ -4,8 +4,6 @@ ODBC reports one type for columns that keep different values, such as `datetime`
 most errors. The name of the type and the number of the error tell them apart.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from datetime import date, datetime, time

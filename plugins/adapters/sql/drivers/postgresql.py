@@ -1,7 +1,5 @@
 """A connection to PostgreSQL, by asyncpg."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import ssl

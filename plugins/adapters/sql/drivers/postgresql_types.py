@@ -4,8 +4,6 @@ A domain, an array, a range and a record are followed down to their simple types
 column of its type.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Iterable, Sequence

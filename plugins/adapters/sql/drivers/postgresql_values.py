@@ -5,8 +5,6 @@ take the binary form, too: it depends on no setting of the session, and asyncpg 
 composite value.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 from array import array

@@ -1,7 +1,5 @@
 """A connection to an SQLite file."""
 
-from __future__ import annotations
-
 import os
 import re
 import sqlite3

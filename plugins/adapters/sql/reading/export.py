@@ -1,7 +1,5 @@
 """The source `sql` with `export`: on a schedule, the whole result of a query becomes one message in CSV."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncGenerator, Sequence

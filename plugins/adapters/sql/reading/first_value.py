@@ -1,7 +1,5 @@
 """Converts the time at which a source begins to the type and the zone of its growing column. Pure functions."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from datetime import date, datetime
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Incremental polling: reads the rows that are new by a column whose values grow. Changes nothing in the database."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from typing import Final, Literal

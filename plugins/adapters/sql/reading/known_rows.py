@@ -3,8 +3,6 @@
 A row's *place* is its growing column and key. position.py explains the *floor*.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import islice
 from typing import Final

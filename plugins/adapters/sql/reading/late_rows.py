@@ -4,8 +4,6 @@ The keys of the newest rows are compared with those that were read, and an unkno
 are counted: the store may have forgotten their ids, so a new one among them can only be reported.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager

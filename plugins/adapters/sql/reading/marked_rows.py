@@ -1,7 +1,5 @@
 """Reads the rows of a table and marks or deletes them, a page in one transaction."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

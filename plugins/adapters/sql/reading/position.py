@@ -5,8 +5,6 @@ was read, but only within `overlap` after that value was first seen. Each poll t
 watermark: the highest value that was seen more than `overlap` before the last complete poll began.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The frames and control characters of E1381. No I/O."""
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """The line to an analyser, which a source and a target share, and the target that sends on it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager, nullcontext, suppress

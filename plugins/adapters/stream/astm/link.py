@@ -1,7 +1,5 @@
 """The protocol of E1381 on one connection, on the side of the computer: it receives and sends in turns."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Stores what an analyser sends, and returns the reply to its query."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence

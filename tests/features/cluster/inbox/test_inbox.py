@@ -1,7 +1,5 @@
 """A caller gets the same answer at every node, and nothing is lost or overtaken while the home of its route is away."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

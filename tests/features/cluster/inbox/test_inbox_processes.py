@@ -1,7 +1,5 @@
 """The inbox between real processes: with workers, and with what a home of 0.7.0 has stored without tickets."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

@@ -1,7 +1,5 @@
 """A caller's Idempotency-Key counts at every node of a group with homes, in routes that remember nothing else."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

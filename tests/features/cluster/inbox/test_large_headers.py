@@ -1,7 +1,5 @@
 """The broker decides whether a message with very long headers can go to its home."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 from unittest.mock import AsyncMock, MagicMock

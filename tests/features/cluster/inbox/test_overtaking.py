@@ -1,7 +1,5 @@
 """A message that is held as `order unknown` reaches a target that overwrites only if the operator insists."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Aggregation on two nodes that are killed (R27)."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from contextlib import AsyncExitStack

@@ -1,7 +1,5 @@
 """`--all-nodes` changes every node or none, and says what became of each."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

@@ -1,7 +1,5 @@
 """The rows of a split keep their order in an appended file that several nodes write (R14)."""
 
-from __future__ import annotations
-
 from contextlib import AsyncExitStack
 from pathlib import Path
 

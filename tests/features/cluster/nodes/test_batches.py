@@ -1,7 +1,5 @@
 """Batches over RabbitMQ: a frame is a batch, whichever node delivers it, and a repeat is the same one."""
 
-from __future__ import annotations
-
 import json
 from contextlib import AsyncExitStack
 from itertools import chain

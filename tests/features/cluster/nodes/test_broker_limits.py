@@ -1,7 +1,5 @@
 """The nodes of a group when the broker cancels a consumer, limits a message, or is away."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack
 from pathlib import Path

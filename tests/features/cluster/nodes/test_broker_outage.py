@@ -1,7 +1,5 @@
 """A node that cannot reach the broker does the work that needs no other node, and stays ready."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

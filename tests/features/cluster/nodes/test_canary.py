@@ -1,7 +1,5 @@
 """A canary in a group: the evidence of all nodes is merged, and an undo applies everywhere."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Deliveries over RabbitMQ: forwarded, delivered by any node, settled at their origin by receipts (R22 to R26)."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from contextlib import AsyncExitStack, closing

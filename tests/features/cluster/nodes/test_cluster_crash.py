@@ -1,7 +1,5 @@
 """The crash matrix on RabbitMQ: nodes, brokers and connections die under load, and nothing is lost (R22 to R26)."""
 
-from __future__ import annotations
-
 import json
 import os
 import sys

@@ -1,7 +1,5 @@
 """The admin API of a group: one node answers for all, silent nodes are named, and a pause applies to all (R19, R27)."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Awaitable, Callable

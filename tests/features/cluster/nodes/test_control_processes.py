@@ -1,7 +1,5 @@
 """The group's control bus over real processes: workers of one machine beside another node (R19, R27)."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import signal

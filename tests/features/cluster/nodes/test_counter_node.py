@@ -1,7 +1,5 @@
 """The nodes of a group share one sequence, and wait while its owner is away."""
 
-from __future__ import annotations
-
 from contextlib import AsyncExitStack
 from pathlib import Path
 from uuid import uuid4

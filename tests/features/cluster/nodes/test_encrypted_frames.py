@@ -1,7 +1,5 @@
 """With `[bus] encrypt` the broker sees no value of a message, and a node without the right key loses nothing."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager

@@ -1,7 +1,5 @@
 """Pauses and resumes of other nodes, and which of them wins (R27)."""
 
-from __future__ import annotations
-
 import pytest
 
 from esb.engine.peers import GroupNotice

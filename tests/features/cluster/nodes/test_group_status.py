@@ -1,7 +1,5 @@
 """The status of a group in an incident: dead nodes, unknown states, and the reasons of waiting deliveries (R27)."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

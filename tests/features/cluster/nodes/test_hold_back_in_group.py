@@ -1,7 +1,5 @@
 """A pause that a target asks of one node holds for all nodes."""
 
-from __future__ import annotations
-
 from contextlib import AsyncExitStack
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """An upgrade never moves a home by itself."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

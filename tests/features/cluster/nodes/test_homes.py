@@ -1,7 +1,5 @@
 """A route that remembers has one home node, which only an operator moves."""
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from collections.abc import AsyncIterator

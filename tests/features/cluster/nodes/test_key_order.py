@@ -1,7 +1,5 @@
 """Deliveries of one key at the delivering node: their turns, their repeats, and their return to the origin (R25)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """Steps with state in a group: messages of one key meet at one node (R27)."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack

@@ -1,7 +1,5 @@
 """Each partition of keys has one owner at any time, also when nodes or the broker fail (R27)."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

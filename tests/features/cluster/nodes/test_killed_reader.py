@@ -1,7 +1,5 @@
 """A plugin's checkpoint moves between two processes on RabbitMQ, after a stop and after a kill."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack
 from pathlib import Path

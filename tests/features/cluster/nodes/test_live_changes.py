@@ -1,7 +1,5 @@
 """A node of a group takes another configuration while it runs."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

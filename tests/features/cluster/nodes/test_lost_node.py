@@ -1,7 +1,5 @@
 """A node whose disk is gone: `esb nodes forget` says and records what is lost, and its messages can be sent again."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from contextlib import AsyncExitStack

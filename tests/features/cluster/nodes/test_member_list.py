@@ -1,7 +1,5 @@
 """The members of a group, and which of several notices wins."""
 
-from __future__ import annotations
-
 from itertools import permutations
 
 import pytest

@@ -1,7 +1,5 @@
 """Kills, a deadly delivery and a full disk at a node on RabbitMQ (R13, R15)."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from uuid import uuid4
 

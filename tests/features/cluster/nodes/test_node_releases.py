@@ -1,7 +1,5 @@
 """A node knows which other nodes are too old, and asks those that may have been upgraded again."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

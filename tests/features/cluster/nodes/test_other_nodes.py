@@ -1,7 +1,5 @@
 """A node's state about the deliveries of another node never blocks or loses one of them (R23)."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import threading

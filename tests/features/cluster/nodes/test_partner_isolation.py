@@ -1,7 +1,5 @@
 """On two nodes too, nothing that one partner or host does holds up another."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager

@@ -1,7 +1,5 @@
 """A pause of a bus that ran alone holds in the group that it joins (R27)."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from uuid import uuid4
 

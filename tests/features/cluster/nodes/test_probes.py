@@ -1,7 +1,5 @@
 """A probe on a group of nodes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from uuid import uuid4
 

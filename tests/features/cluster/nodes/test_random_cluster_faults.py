@@ -1,7 +1,5 @@
 """Two nodes on a broker with random faults: nothing is lost, and the first arrivals of a key keep their order (R25)."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

@@ -1,7 +1,5 @@
 """Receipts on their way to the node that keeps the row: in frames that a broker takes (R23)."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A released message claims its `once` key among all nodes (R3, R27)."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path

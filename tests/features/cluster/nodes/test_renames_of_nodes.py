@@ -1,7 +1,5 @@
 """Nodes agree on the stored names of renamed parts, whenever each gets the new file."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """The `once` keys of rows hold for all nodes of a group (R27)."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack

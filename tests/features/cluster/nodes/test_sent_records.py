@@ -1,7 +1,5 @@
 """The record of a delivery by another node returns with its receipt."""
 
-from __future__ import annotations
-
 from contextlib import AsyncExitStack
 from pathlib import Path
 from uuid import uuid4

@@ -1,7 +1,5 @@
 """The answers of an old and a new target return to the origin over RabbitMQ, whichever nodes asked them."""
 
-from __future__ import annotations
-
 from contextlib import AsyncExitStack
 from pathlib import Path
 from uuid import uuid4

@@ -1,7 +1,5 @@
 """The position of a source moves with it from node to node."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import sqlite3

@@ -1,7 +1,5 @@
 """A node takes over the deliveries of a dead one: real processes, SIGKILL, a real broker (R16)."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections import Counter, defaultdict

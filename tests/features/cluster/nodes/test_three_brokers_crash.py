@@ -1,7 +1,5 @@
 """The crash run on three RabbitMQ nodes: a majority keeps every queue, and without one the bus waits."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

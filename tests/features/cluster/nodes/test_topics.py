@@ -1,7 +1,5 @@
 """Events go from bus to bus by a topic exchange and a queue for each subscription."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import os

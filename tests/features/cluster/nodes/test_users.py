@@ -1,7 +1,5 @@
 """A user of one node has the same rights at the other nodes of the group, and the audit covers all of them."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from uuid import uuid4

@@ -1,7 +1,5 @@
 """A request ends with a connection error, however its connection or its channel is closed."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import closing, suppress

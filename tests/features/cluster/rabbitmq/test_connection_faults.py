@@ -1,7 +1,5 @@
 """Cut, half-open and silent connections and a blocked broker lose nothing, and the node recovers by itself."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack
 from pathlib import Path

@@ -1,7 +1,5 @@
 """How the bus reaches its own broker: TLS with certificates on both sides, a virtual host, a password by reference."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 from uuid import uuid4

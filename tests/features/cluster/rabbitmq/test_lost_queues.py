@@ -1,7 +1,5 @@
 """Deliveries are sent again when their queue was deleted while their node was away (R23)."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

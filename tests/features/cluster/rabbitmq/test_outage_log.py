@@ -1,7 +1,5 @@
 """The log has one line for each reason of an outage of the broker, and no traceback."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The owners of keys and counters are locks at the broker, which names a holder only in a refusal."""
 
-from __future__ import annotations
-
 import asyncio
 from uuid import uuid4
 

@@ -1,8 +1,6 @@
 """The bus's queues when something is wrong with them: full, of another kind, given up, without their consumer (R22, R24,
 R26)."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack
 from pathlib import Path

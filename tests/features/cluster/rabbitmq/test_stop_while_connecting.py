@@ -1,7 +1,5 @@
 """A bus stops also while it connects, although aio-pika may swallow the cancellation."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext, suppress

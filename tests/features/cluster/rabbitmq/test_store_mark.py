@@ -1,7 +1,5 @@
 """The mark of a node at the broker finds an old snapshot and a second process, and never blames a sound store (R29)."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from pathlib import Path

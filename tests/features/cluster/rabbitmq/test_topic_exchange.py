@@ -1,7 +1,5 @@
 """Events reach other buses within the limits of AMQP and RabbitMQ, and no single event stops the others."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

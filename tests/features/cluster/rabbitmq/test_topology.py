@@ -1,7 +1,5 @@
 """The names and arguments of the queues of the bus (R22)."""
 
-from __future__ import annotations
-
 import pytest
 
 from esb.features.cluster.rabbitmq.topology import Topology

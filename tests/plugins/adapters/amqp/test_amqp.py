@@ -1,7 +1,5 @@
 """The amqp source and target, with a real broker of another system."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from uuid import uuid4

@@ -1,7 +1,5 @@
 """The amqp source acknowledges stored messages, and no others (R24)."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import nullcontext
 

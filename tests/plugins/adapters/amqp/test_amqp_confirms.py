@@ -1,7 +1,5 @@
 """A confirm settles exactly the publishes that it names, also with `multiple`."""
 
-from __future__ import annotations
-
 import pytest
 from esb_plugins.adapters.amqp.client import Client
 from pamqp import commands, frame

@@ -1,7 +1,5 @@
 """From a quorum queue with a delivery limit of 2 to another queue, through kills, alarms and restarts (R2, R9, R13)."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import defaultdict

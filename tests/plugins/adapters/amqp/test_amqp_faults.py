@@ -1,7 +1,5 @@
 """The amqp adapter when things go wrong between it and a broker: each failure says whether a message was sent."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from pathlib import Path

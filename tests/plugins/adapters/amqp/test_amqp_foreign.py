@@ -1,7 +1,5 @@
 """The amqp source accepts messages of other systems, also with missing, oversized or invalid headers."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from pathlib import Path

@@ -1,7 +1,5 @@
 """How the amqp adapter reaches a broker: TLS with certificates on both sides, virtual hosts, passwords by reference."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

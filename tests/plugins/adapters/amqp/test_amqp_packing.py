@@ -1,7 +1,5 @@
 """A message of a queue is unpacked as its `content_encoding` says, and packed bytes never pass as plain ones."""
 
-from __future__ import annotations
-
 import gzip
 import zlib
 

@@ -1,7 +1,5 @@
 """Many messages under way at once: each delivery keeps its own outcome, and no message of a queue overtakes another."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import math

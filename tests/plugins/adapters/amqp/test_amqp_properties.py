@@ -1,7 +1,5 @@
 """Properties and headers of AMQP: what a foreign system may write is read, and what we write can be read."""
 
-from __future__ import annotations
-
 import struct
 from datetime import UTC, datetime
 from typing import Any

@@ -1,7 +1,5 @@
 """Request and reply with RabbitMQ: by `reply` of the source, and by a target."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import asynccontextmanager

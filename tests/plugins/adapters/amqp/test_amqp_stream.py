@@ -1,7 +1,5 @@
 """The amqp source goes on in a RabbitMQ stream where it was left."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

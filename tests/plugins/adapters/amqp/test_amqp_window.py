@@ -1,7 +1,5 @@
 """The window of the amqp source follows the sizes of its messages."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
 from unittest.mock import Mock, call

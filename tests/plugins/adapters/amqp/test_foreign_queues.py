@@ -1,7 +1,5 @@
 """The amqp adapter with queues of other systems: those that exist already, and those with a delivery limit."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 from uuid import uuid4

@@ -1,7 +1,5 @@
 """Messages without a `message_id` that RabbitMQ returns: with workers, and in a group of nodes (R2)."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack
 from uuid import uuid4

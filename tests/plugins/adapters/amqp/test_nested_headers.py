@@ -1,7 +1,5 @@
 """A relay sends the tables and lists in AMQP headers as it got them, with the type of each value."""
 
-from __future__ import annotations
-
 import logging
 import struct
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """An orderly stop returns no message without a `message_id` to RabbitMQ, because the next start would hold it (R2)."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """The source `as2`: what it accepts, what it refuses, and its receipts. Reports of other products name their tests."""
 
-from __future__ import annotations
-
 import hashlib
 import random
 import subprocess

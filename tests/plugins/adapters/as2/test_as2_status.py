@@ -1,7 +1,5 @@
 """What the status shows of an AS2 partner."""
 
-from __future__ import annotations
-
 import pytest
 from esb_plugins.adapters.as2 import mdn
 from support.as2_bus import certificate_of

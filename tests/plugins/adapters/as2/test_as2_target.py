@@ -1,7 +1,5 @@
 """The target `as2`: only a verified receipt with the right MIC is a delivery."""
 
-from __future__ import annotations
-
 import re
 from functools import partial
 from hashlib import sha256

@@ -1,7 +1,5 @@
 """The target `as2` with receipts that refuse every document, or that call a document a duplicate."""
 
-from __future__ import annotations
-
 import re
 from functools import partial
 

@@ -1,7 +1,5 @@
 """The source and the target `as2` with a real OpenAS2, in both directions, and with kills of either side."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import subprocess

@@ -1,7 +1,5 @@
 """SQS and EventBridge against moto; S3 against SeaweedFS and moto."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import json

@@ -1,7 +1,5 @@
 """The source and the target `eventbridge` against a scripted service."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The adapters know each kind of S3 event and each error of an EventBridge entry that the installed botocore names."""
 
-from __future__ import annotations
-
 import json
 import re
 

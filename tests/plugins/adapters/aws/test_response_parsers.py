@@ -1,7 +1,5 @@
 """A long listing of a bucket is parsed beside the event loop."""
 
-from __future__ import annotations
-
 import threading
 from typing import Any
 

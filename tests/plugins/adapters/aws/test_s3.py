@@ -1,7 +1,5 @@
 """The source and the target `s3` against a bucket that ignores conditions, has short pages, and fails on request."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import json

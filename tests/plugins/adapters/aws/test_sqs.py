@@ -1,7 +1,5 @@
 """The source and the target `sqs` against a scripted queue, which can do what moto does not."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

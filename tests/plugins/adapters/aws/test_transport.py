@@ -1,7 +1,5 @@
 """The transport that sends the signed requests."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import closing
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Programs as targets get only the named environment, and leave no process behind."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import subprocess

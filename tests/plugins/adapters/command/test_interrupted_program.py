@@ -1,7 +1,5 @@
 """A stop or a time limit raises an error in the thread that runs a program, at any moment."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Programs and functions of one's own in a route."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from pathlib import Path

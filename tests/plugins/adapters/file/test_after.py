@@ -1,7 +1,5 @@
 """The source `file` leaves or deletes the files that it has read."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """An appended file gets no line twice, however many deliveries a restored store repeats (R29)."""
 
-from __future__ import annotations
-
 import sqlite3
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Waiting lines share one write, and each delivery keeps its own result."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Files are read when they are complete, and every file that is not read is named."""
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 

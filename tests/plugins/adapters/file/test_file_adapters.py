@@ -1,7 +1,5 @@
 """Files in and out, in a whole bus on a real folder."""
 
-from __future__ import annotations
-
 import errno
 import os
 import sqlite3

@@ -1,7 +1,5 @@
 """Archives in a watched folder: each member a message of its own, once; an archive that is not wholly sound gives none."""
 
-from __future__ import annotations
-
 import errno
 import gzip
 import io

@@ -1,7 +1,5 @@
 """Files and folders that misbehave: a special file is left alone, and a regular file is taken once and whole."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import stat

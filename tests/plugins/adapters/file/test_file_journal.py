@@ -1,7 +1,5 @@
 """Appended lines: a confirmed line is in the file once, and a failed or torn line never counts."""
 
-from __future__ import annotations
-
 import errno
 import threading
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Files that roll: where a new one begins, its header once, and each line in one of them once, whatever is killed."""
 
-from __future__ import annotations
-
 import csv
 import io
 import random

@@ -1,7 +1,5 @@
 """A marker releases its files once, also with a crash at any point."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager

@@ -1,7 +1,5 @@
 """The cost of a poll that finds nothing, in calls. No time is measured."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from pathlib import Path

@@ -1,7 +1,5 @@
 """New folders get the permissions of `mode`, also where systemd forbids a chmod with the set-group-ID bit."""
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

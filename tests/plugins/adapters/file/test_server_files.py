@@ -1,7 +1,5 @@
 """Files on a server: names are plain text, other programs can read them, and backups run every night."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """A share that goes away, lies, or holds very large files: "folder missing" and never "folder empty", and nothing twice."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

@@ -1,7 +1,5 @@
 """HTTP is tested on both event loops: transports, TLS and timers differ between them, and a bus runs on uvloop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 

@@ -1,7 +1,5 @@
 """Answers of ordinary servers are read as what they are, whatever their headers say."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import zlib

@@ -1,7 +1,5 @@
 """Senders that misbehave get a bounded 4xx or a closed connection, and others are served."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

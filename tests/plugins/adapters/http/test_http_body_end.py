@@ -1,7 +1,5 @@
 """A response without a length is whole only if its connection ended in order, or its body shows its end."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """HTTP in, a bus, HTTP out: the whole way of a message, over real sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

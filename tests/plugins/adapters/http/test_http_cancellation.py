@@ -1,7 +1,5 @@
 """A request that is cancelled leaves no connection open, and a closed connection leaves nothing in memory."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import socket

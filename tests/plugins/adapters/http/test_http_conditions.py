@@ -8,8 +8,6 @@
 | `arrived` and `not_arrived` | `test_questions.py` |
 """
 
-from __future__ import annotations
-
 import pytest
 from support.api_bus import api_bus
 from support.http_peer import answer, peer

@@ -1,7 +1,5 @@
 """Each listener says at /openapi.json what it takes: valid, true, and to each caller only what that one may send."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

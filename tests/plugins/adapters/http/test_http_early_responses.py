@@ -1,7 +1,5 @@
 """A server may respond before it has read the body. The request succeeds only if all of the body arrives."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """The retry of a webhook is a duplicate, whatever its signature is. Another event is none."""
 
-from __future__ import annotations
-
 import hmac
 import json
 import time

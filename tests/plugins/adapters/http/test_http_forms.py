@@ -1,7 +1,5 @@
 """A form is no CSV and no JSON: it is refused, or read as a form."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Headers that a target passes on, headers of replies, and responses that are only a part."""
 
-from __future__ import annotations
-
 import gzip
 import shutil
 

@@ -1,7 +1,5 @@
 """A response with two meanings is held with a hint, and that remedy decides."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Limits that an API reports with 403."""
 
-from __future__ import annotations
-
 import pytest
 from esb_plugins.adapters.http.connection import Response
 from esb_plugins.adapters.http.outcome import classify_response, delivery_error

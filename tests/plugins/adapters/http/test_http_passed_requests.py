@@ -1,7 +1,5 @@
 """A request below a prefix goes to a backend as it came, and the response goes back as it came."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import json

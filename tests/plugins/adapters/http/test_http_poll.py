@@ -1,7 +1,5 @@
 """An API that is asked page by page: each item is one message, and what was taken is remembered with the last of them."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Polling an API gives each item once, whatever habits the API has."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator, Callable

@@ -1,7 +1,5 @@
 """A request has the Content-Type of its body, also when no step has read the message."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Lists and optional values in the query of a URL."""
 
-from __future__ import annotations
-
 import pytest
 from support.api_bus import api_bus
 from support.http_peer import answer, peer

@@ -1,7 +1,5 @@
 """With `redirects` a request follows a redirect, is not repeated, and takes no login to another server."""
 
-from __future__ import annotations
-
 import re
 import ssl
 from contextlib import asynccontextmanager

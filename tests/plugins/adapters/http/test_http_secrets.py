@@ -1,7 +1,5 @@
 """A secret in a URL, a header or a body reaches its server, and nothing else."""
 
-from __future__ import annotations
-
 import json
 import logging
 import shutil

@@ -1,7 +1,5 @@
 """Cookies and the login NTLM, for the target `http` and the source `poll`. The server's side of NTLM is pyspnego's."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import ssl

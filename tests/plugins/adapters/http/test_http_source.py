@@ -1,7 +1,5 @@
 """The http source: each answer it can give, what it hands to accept, and how it opens and closes."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import json

@@ -1,7 +1,5 @@
 """esb speaks HTTP as RFC 9110 and 9112 say, also with old servers and through proxies."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import json

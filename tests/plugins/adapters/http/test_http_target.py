@@ -1,7 +1,5 @@
 """The http target: what it sends, and which outcome each answer, silence and breakage has."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator, Mapping

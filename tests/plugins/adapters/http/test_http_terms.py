@@ -1,8 +1,6 @@
 """A sender over HTTP learns its limits and the end of its version from each response, and from the OpenAPI document.
 `esb report` says who has called which version."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from base64 import b64encode

@@ -1,7 +1,5 @@
 """TLS of target and source: nothing is sent to an unverified peer, and a new certificate needs no restart."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """The fields behind a chunked body never change the headers of their message, or those of the next one."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """Spaces and letters outside ASCII in a URL are percent-encoded once, wherever the URL comes from."""
 
-from __future__ import annotations
-
 import pytest
 from support.http_peer import answer, ask, peer
 from support.ports import free_port

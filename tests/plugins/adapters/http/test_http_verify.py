@@ -1,7 +1,5 @@
 """Webhook signatures: the published vectors are accepted, and a missing, wrong, old or future one is refused."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import hmac

@@ -1,7 +1,5 @@
 """A poll keeps its position at an unexpected page, so the items behind an error arrive once and in order."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """A poll by POST, with a cursor, and with a time window."""
 
-from __future__ import annotations
-
 import json
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """A poll or a response that is not the expected document is held, by the evidence of earlier ones."""
 
-from __future__ import annotations
-
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The source and the target `kafka` against a real broker. One file, so that one broker serves them all."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

@@ -1,7 +1,5 @@
 """The decisions of the adapter `kafka` that need no broker: options, texts of bytes, and the start of a partition."""
 
-from __future__ import annotations
-
 import logging
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Records with schemas from topic to topic."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

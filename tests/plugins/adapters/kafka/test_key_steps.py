@@ -1,7 +1,5 @@
 """`read_key` and `write_key` with the formats of a schema registry."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

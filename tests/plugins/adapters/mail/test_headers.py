@@ -1,7 +1,5 @@
 """Names, subjects and addresses as mail programs write them."""
 
-from __future__ import annotations
-
 import base64
 
 import pytest

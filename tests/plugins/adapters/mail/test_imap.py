@@ -1,7 +1,5 @@
 """The source `imap` against Dovecot."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import socket

@@ -1,7 +1,5 @@
 """Every part of a mail is delivered, or named with the reason why it is left out."""
 
-from __future__ import annotations
-
 import base64
 import binascii
 import random

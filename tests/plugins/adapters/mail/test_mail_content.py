@@ -1,7 +1,5 @@
 """Mails of usual mail programs become messages."""
 
-from __future__ import annotations
-
 import random
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """The login with a token: at Dovecot by IMAP, and at a scripted server by SMTP."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 from collections.abc import AsyncIterator, Iterator

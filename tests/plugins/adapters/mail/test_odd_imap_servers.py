@@ -1,7 +1,5 @@
 """The source `imap` against a scripted server: one that confirms commands without effect, and a very large folder."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """A mail that has reached only some of its recipients goes to the others alone, also after a restart."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

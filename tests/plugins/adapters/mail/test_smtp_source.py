@@ -1,7 +1,5 @@
 """The source `smtp`, with Python's smtplib as the sender."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import re

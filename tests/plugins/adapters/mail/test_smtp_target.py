@@ -1,7 +1,5 @@
 """The target `smtp` against aiosmtpd; Python's own mail parser reads what arrives."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

@@ -1,7 +1,5 @@
 """The source `mllp`: frames that end wrongly, and acknowledgements that the route makes."""
 
-from __future__ import annotations
-
 import pytest
 from support.mllp_peers import bus_at, frame, line_to, message, source_line
 from support.plugin_context import FakeAccept

@@ -1,7 +1,5 @@
 """The target `mllp` against receivers that acknowledge wrongly."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, closing, suppress

@@ -1,7 +1,5 @@
 """Which messages of an MQTT session count as repeats."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterable
 from itertools import count

@@ -1,7 +1,5 @@
 """The mqtt source and target with mosquitto."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The mqtt source and target with a broker that behaves as other makers' do, and their options."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

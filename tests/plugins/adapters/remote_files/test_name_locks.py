@@ -1,7 +1,5 @@
 """Uploads wait for each other only where they may get the same name."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The source and the target `ftp` against servers with listings and replies of their own."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from typing import Any
 

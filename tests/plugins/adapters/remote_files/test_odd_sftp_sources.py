@@ -1,7 +1,5 @@
 """The source `sftp` against servers that leave out or misreport what the protocol makes optional."""
 
-from __future__ import annotations
-
 import io
 import os
 import random

@@ -1,7 +1,5 @@
 """The target `sftp` against servers that take uploads away, or allow little more than writing."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The sources and targets `sftp`, `ftp` and `smb` against OpenSSH, vsftpd with explicit TLS, and Samba."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import hashlib

@@ -1,7 +1,5 @@
 """Connections of `sftp` and `ftp`: host keys, certificates, logins, lost connections, listings and wrong options."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Iterator
 from datetime import UTC, datetime

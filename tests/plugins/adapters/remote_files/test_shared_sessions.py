@@ -1,7 +1,5 @@
 """Sources and targets with the same server and login share their sessions."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import AsyncExitStack

@@ -1,7 +1,5 @@
 """What only SMB has, against Samba. test_remote_files.py has the promises that it shares with SFTP."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import stat

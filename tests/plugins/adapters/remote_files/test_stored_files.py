@@ -1,7 +1,5 @@
 """The memory of a source with `after = "leave"`, through crashes, missing files and large folders."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import AsyncIterator, Awaitable, Sequence

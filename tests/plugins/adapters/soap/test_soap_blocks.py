@@ -1,7 +1,5 @@
 """Header blocks: on their way through the bus, from the configuration with secrets, and the block Security."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

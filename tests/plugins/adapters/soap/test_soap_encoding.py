@@ -1,7 +1,5 @@
 """The style rpc/encoded: plain XML inside the bus, and types, arrays and references on the wire."""
 
-from __future__ import annotations
-
 import pytest
 from lxml import etree
 from support.soap_lab import ENCODING, NAMESPACES, WSDL, XSI, between, envelope, http_response, lab, with_parts

@@ -1,7 +1,5 @@
 """The meaning of a response for the target `soap`: `ok`, responses that are hard to read, attachments, faults of WCF."""
 
-from __future__ import annotations
-
 from base64 import b64decode
 
 import pytest

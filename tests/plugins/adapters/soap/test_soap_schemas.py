@@ -1,7 +1,5 @@
 """WSDLs as tools write them: a fault in one declaration stops only the operations that use it."""
 
-from __future__ import annotations
-
 import pytest
 from lxml import etree
 from support.soap_lab import DONE, UPLOAD, WSDL, WSDL_1_2, between, envelope, http_response, lab, with_parts

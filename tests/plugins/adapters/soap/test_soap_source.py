@@ -1,7 +1,5 @@
 """The source `soap` in a running bus, with zeep as its client."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from base64 import b64encode

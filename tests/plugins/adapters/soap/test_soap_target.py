@@ -1,7 +1,5 @@
 """The target `soap` against a service that reads its requests with zeep and xmlsec."""
 
-from __future__ import annotations
-
 from base64 import b64decode, b64encode
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """`esb check` reads the WSDL of each source and target."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

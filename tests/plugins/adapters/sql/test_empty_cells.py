@@ -1,7 +1,5 @@
 """An empty cell is NULL in each column that is not for text, in each database and on each way to write."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

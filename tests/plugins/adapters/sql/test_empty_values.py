@@ -1,7 +1,5 @@
 """An empty binary value stays a value, and an empty cell of a file becomes NULL, on each way into a table."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,8 +1,6 @@
 """A head and its lines are written together, a query becomes one whole file, and a result ends at its limit. Against
 PostgreSQL, MariaDB and SQLite."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """Each key of `sql` that names a table, a procedure or a column takes that name in quotes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

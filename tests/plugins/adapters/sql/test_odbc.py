@@ -1,8 +1,6 @@
 """SQL Server and Oracle behind ODBC. Neither is at hand: a stand-in for pyodbc's connection reports their types and
 errors as their manuals and public reports give them."""
 
-from __future__ import annotations
-
 import struct
 from datetime import UTC, datetime, time
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """The types and the requests in which values reach SQL Server. A stand-in for pyodbc's connection notes them."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from datetime import date, datetime, time
 from typing import Any

@@ -1,7 +1,5 @@
 """A source asks SQL Server, Oracle and Db2 for one page in each query. SQLite runs their statements."""
 
-from __future__ import annotations
-
 import re
 import sqlite3
 from collections.abc import Iterator

@@ -2,8 +2,6 @@
 
 The forms of T-SQL follow MERGE, UPDATE, DECLARE @local_variable and "CAST and CONVERT" in Microsoft's reference."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

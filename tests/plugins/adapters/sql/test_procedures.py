@@ -1,7 +1,5 @@
 """A procedure gets its arguments unchanged, by place or by name, and its return code and its outputs count."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from datetime import datetime

@@ -1,7 +1,5 @@
 """A query for each message: steps and senders get the rows of an SQL target, and a change takes effect once."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shutil

@@ -1,7 +1,5 @@
 """An error of a database is read, also behind returned rows. One that is about a row makes a dead letter."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The key by which a statement overwrites a row is known, or `esb check` asks for an order."""
 
-from __future__ import annotations
-
 import pytest
 from esb_plugins.adapters.sql.options import SqlTarget
 from esb_plugins.adapters.sql.row_keys import ANY_ROWS, RowKey, has_unknown_key, overwrites

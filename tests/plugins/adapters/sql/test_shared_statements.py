@@ -1,7 +1,5 @@
 """The orders of a transaction share their statements, and end as if each was written alone."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The source `sql` passes no row over, and reads each value as the database has it."""
 
-from __future__ import annotations
-
 import json
 import random
 import shutil

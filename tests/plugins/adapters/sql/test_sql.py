@@ -1,7 +1,5 @@
 """The source and the target `sql` against PostgreSQL, MariaDB, SQLite, and SQLite behind ODBC."""
 
-from __future__ import annotations
-
 import asyncio
 import importlib.util
 import json

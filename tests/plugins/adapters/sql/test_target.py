@@ -1,8 +1,6 @@
 """The target `sql` stores a value as it was meant or refuses it, and a fault of one row holds no other. Against
 PostgreSQL (also through its ODBC driver and PgBouncer), MariaDB and SQLite."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sqlite3

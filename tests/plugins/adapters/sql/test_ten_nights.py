@@ -3,8 +3,6 @@
 After each list the result equals the model, and the account of the file adds up. All the while a reader sees whole
 lists, rows or orders."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

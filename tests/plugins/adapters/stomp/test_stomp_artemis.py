@@ -1,7 +1,5 @@
 """The source and the target `stomp` with a real Artemis."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import asynccontextmanager, suppress

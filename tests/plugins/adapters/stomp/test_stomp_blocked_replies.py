@@ -1,7 +1,5 @@
 """Replies of the source `stomp` to a real ActiveMQ Classic whose reply queue blocks its senders."""
 
-from __future__ import annotations
-
 from uuid import uuid4
 
 import pytest

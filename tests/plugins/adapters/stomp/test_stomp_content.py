@@ -1,7 +1,5 @@
 """The content of frames that the real brokers of the tests do not send, and the record of held messages."""
 
-from __future__ import annotations
-
 import zlib
 
 import pytest

@@ -1,7 +1,5 @@
 """The frames of STOMP, and the adapter with a broker that misbehaves."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from contextlib import asynccontextmanager

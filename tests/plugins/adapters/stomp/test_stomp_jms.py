@@ -1,7 +1,5 @@
 """Each kind of JMS message, sent by the own client of a real Artemis and a real ActiveMQ Classic."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
 from weakref import WeakSet

@@ -1,7 +1,5 @@
 """The source and the target `serial`, against pseudo-terminals of socat."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import termios

@@ -1,7 +1,5 @@
 """The source and the target `tcp`, against socat."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """The codec `astm`: the tree has one shape, and what nobody changed keeps its bytes."""
 
-from __future__ import annotations
-
 import copy
 import random
 from typing import Any

@@ -1,7 +1,5 @@
 """A logical type of Avro is read as it was written, or refused."""
 
-from __future__ import annotations
-
 import json
 import struct
 from datetime import timedelta

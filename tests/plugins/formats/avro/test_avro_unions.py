@@ -1,7 +1,5 @@
 """A value keeps its branch of a union from a read to a write; and the corners of single records."""
 
-from __future__ import annotations
-
 import io
 import json
 from decimal import Decimal

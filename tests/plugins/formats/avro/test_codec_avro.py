@@ -1,7 +1,5 @@
 """Avro: files and single records, writer and reader schemas, and hostile files."""
 
-from __future__ import annotations
-
 import json
 import zlib
 from collections.abc import Callable

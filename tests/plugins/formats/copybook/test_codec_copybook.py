@@ -1,7 +1,5 @@
 """COBOL records: every digit and sign as the copybook has them, in EBCDIC and out of it."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Each clause of a copybook is read as COBOL defines it, or refused. No named field is left out."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Files of COBOL programs on a PC: a Ctrl-Z at the end is no record, and no letter becomes invisible."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A copybook with an 01 level for each kind of record reads and writes a file that has them all."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from itertools import product
 from pathlib import Path

@@ -1,7 +1,5 @@
 """CSV: cells as they stand, rows by name, and every doubt with its line."""
 
-from __future__ import annotations
-
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from itertools import chain

@@ -1,7 +1,5 @@
 """Lines that are read a block at a time give the rows and the faults of lines that are read one by one."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """True and false in CSV files, in the words of the sender."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """CSV files with letters of two encodings: no letter is spoilt."""
 
-from __future__ import annotations
-
 import pytest
 from support.open_codecs import csv_codec, cut
 

@@ -1,7 +1,5 @@
 """`escape` takes the meaning from a special character, and stays before any other."""
 
-from __future__ import annotations
-
 import pytest
 from support.open_codecs import csv_codec
 

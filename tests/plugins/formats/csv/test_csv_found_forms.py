@@ -1,7 +1,5 @@
 """The doubts of a file whose delimiter, title or encoding was found, and not declared."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import pytest

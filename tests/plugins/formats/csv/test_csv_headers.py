@@ -1,7 +1,5 @@
 """No row is taken for a header or a title. A header that cannot be used is refused with the options that read it."""
 
-from __future__ import annotations
-
 import tomllib
 from pathlib import Path
 from typing import Any

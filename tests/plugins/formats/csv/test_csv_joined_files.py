@@ -1,7 +1,5 @@
 """CSV files that were put together: their marks and headers between the rows are no data."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

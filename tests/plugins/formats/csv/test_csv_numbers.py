@@ -1,7 +1,5 @@
 """Numbers in CSV files as programs and spreadsheets of all countries write them."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`decimal(x)` reads the numbers of a CSV file as `types` does."""
 
-from __future__ import annotations
-
 import pytest
 from support import held_items
 

@@ -1,7 +1,5 @@
 """CSV as people and spreadsheets save it: read as it is meant, or refused with what to write."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

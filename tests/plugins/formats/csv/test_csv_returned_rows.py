@@ -1,7 +1,5 @@
 """Rejected rows come back in a form that people can correct and put back as it is."""
 
-from __future__ import annotations
-
 import codecs
 import csv
 import io

@@ -1,7 +1,5 @@
 """Rows of a CSV file that end in a delimiter, or whose last cells are missing."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Spaces after the delimiters of a CSV file are none of its values where the header has them too."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

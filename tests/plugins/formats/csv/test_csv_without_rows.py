@@ -1,7 +1,5 @@
 """A CSV file without rows is a file: it goes on with its header."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

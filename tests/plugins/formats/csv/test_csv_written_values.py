@@ -1,7 +1,5 @@
 """Generated tables with values of all types are written as the standard library writes their texts."""
 
-from __future__ import annotations
-
 import csv
 import io
 import random

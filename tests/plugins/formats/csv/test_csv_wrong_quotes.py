@@ -1,7 +1,5 @@
 """A CSV row with wrong quotes comes back by itself, and the rows after it go on."""
 
-from __future__ import annotations
-
 import pytest
 from support.open_codecs import csv_codec, cut
 

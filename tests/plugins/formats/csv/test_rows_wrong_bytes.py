@@ -1,7 +1,5 @@
 """One wrong byte rejects one row. A file of another format is named as what it is."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A CSV that somebody saved anew in a spreadsheet goes the same way as before."""
 
-from __future__ import annotations
-
 import pytest
 
 from esb.testing.harness import open_harness

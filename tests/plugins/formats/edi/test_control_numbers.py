@@ -1,7 +1,5 @@
 """Control numbers replace the references of envelopes, and no other byte."""
 
-from __future__ import annotations
-
 import pytest
 from esb_plugins.formats.edi.control_numbers import insert_numbers, list_counters, remove_numbers
 from esb_plugins.formats.edi.standards import EDIFACT, X12

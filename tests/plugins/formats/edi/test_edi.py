@@ -1,7 +1,5 @@
 """The formats `edifact` and `x12`: reading, writing, paths and acknowledgements, with pydifact and pyx12 as readers."""
 
-from __future__ import annotations
-
 import io
 import json
 import warnings

@@ -1,8 +1,6 @@
 """The writer checks and writes only once what two trees or two messages have in common. It gives the bytes of a writer
 that takes each value by itself."""
 
-from __future__ import annotations
-
 import copy
 import random
 from decimal import Decimal

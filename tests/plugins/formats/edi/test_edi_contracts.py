@@ -1,7 +1,5 @@
 """A field list checks the elements of EDI, and an acknowledgement rejects the same messages by the standard's codes."""
 
-from __future__ import annotations
-
 import io
 import warnings
 from pathlib import Path

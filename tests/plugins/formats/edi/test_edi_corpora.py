@@ -1,7 +1,5 @@
 """EDI files of other projects: right counts are accepted, wrong ones are named, and nothing changes on the way."""
 
-from __future__ import annotations
-
 import json
 from decimal import Decimal
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The paths of `set` and `remove` in EDIFACT and X12: one change, and all other bytes as they came."""
 
-from __future__ import annotations
-
 import copy
 import json
 import random

@@ -1,7 +1,5 @@
 """Paths, loops and trees of a message that was read."""
 
-from __future__ import annotations
-
 import io
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Writing nested loops: the numbers of levels, the totals, and the values of heads that esb makes."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from decimal import Decimal
 from typing import Any

@@ -1,7 +1,5 @@
 """A sent interchange is matched with its acknowledgement. One that is refused or overdue is a problem."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path

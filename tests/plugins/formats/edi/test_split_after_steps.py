@@ -1,7 +1,5 @@
 """A part that is written again has the bytes of its message, also when steps stand between the read and the split."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Fixed width: fields by name as the layout says, exact or refused with their line."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Fixed width: widths in bytes where the sender counts bytes, and a wrong byte spoils only its own line."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The codec `hl7` and the function `hl7()`."""
 
-from __future__ import annotations
-
 import json
 import random
 from datetime import UTC, datetime

@@ -1,8 +1,6 @@
 """The writer looks only at the fields that differ from the snapshot of the read. It gives the bytes of a writer that
 looks at every field."""
 
-from __future__ import annotations
-
 import copy
 import random
 

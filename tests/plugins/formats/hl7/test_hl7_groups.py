@@ -1,7 +1,5 @@
 """`read = "hl7"` with `groups = true`: the tree, its paths, and its division into messages."""
 
-from __future__ import annotations
-
 import json
 import random
 from typing import Any

@@ -1,7 +1,5 @@
 """The names of fields and components."""
 
-from __future__ import annotations
-
 import hl7apy
 import pytest
 from esb_plugins.formats.hl7.names import names_in, number_of

@@ -1,7 +1,5 @@
 """The order in which the segments of a tree are written."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A field that nobody has changed keeps its bytes, through every step and every format."""
 
-from __future__ import annotations
-
 import json
 import random
 from typing import Any

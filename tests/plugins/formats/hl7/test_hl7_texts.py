@@ -1,7 +1,5 @@
 """Letters, lines and documents in the fields of HL7, as real senders write them."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The times of HL7: six precisions, fractions and offsets, read and written."""
 
-from __future__ import annotations
-
 from datetime import UTC, date, datetime
 from typing import Any
 from zoneinfo import ZoneInfo

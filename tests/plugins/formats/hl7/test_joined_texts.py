@@ -1,7 +1,5 @@
 """Texts with separators that are meant as a whole field."""
 
-from __future__ import annotations
-
 import pytest
 from support.shapes import after, hl7, message_of, set_step, value_of
 

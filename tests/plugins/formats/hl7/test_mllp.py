@@ -1,7 +1,5 @@
 """The source and the target `mllp`, against python-hl7 and against raw sockets that misbehave."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import closing, suppress
 from pathlib import Path

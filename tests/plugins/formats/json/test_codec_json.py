@@ -1,7 +1,5 @@
 """JSON: exact values, one reading of every text, and the items of a stream."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal

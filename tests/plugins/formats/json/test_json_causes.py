@@ -1,7 +1,5 @@
 """An error in JSON names its cause, and the end mark of old programs is no error."""
 
-from __future__ import annotations
-
 import pytest
 from support.open_codecs import json_codec
 

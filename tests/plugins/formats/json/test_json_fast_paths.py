@@ -1,7 +1,5 @@
 """The fast ways of the reader and the writer give the results and the errors of the general ones."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import date, datetime
 from random import Random

@@ -1,7 +1,5 @@
 """JSON Lines, the digits of small numbers, and lists that are null, absent or one item."""
 
-from __future__ import annotations
-
 import json
 from decimal import Decimal
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A change of one field leaves the spelling of all others."""
 
-from __future__ import annotations
-
 import pytest
 from esb_plugins.formats.json import JsonCodec, Options
 

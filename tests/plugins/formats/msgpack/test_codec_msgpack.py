@@ -1,7 +1,5 @@
 """MessagePack: exact values, names once, and every error with its byte and its field."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from decimal import Decimal
 from typing import Any

@@ -1,7 +1,5 @@
 """The codec `protobuf`: values, bytes that do not fit, and `.proto` files."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from decimal import Decimal
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A cell is read as the value that its spreadsheet means, or its row is rejected."""
 
-from __future__ import annotations
-
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from io import BytesIO

@@ -1,7 +1,5 @@
 """Workbooks that LibreOffice has calculated and saved."""
 
-from __future__ import annotations
-
 import subprocess
 from datetime import date, datetime, time
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Workbooks in routes: dates stay dates, and rejected rows come back as a workbook."""
 
-from __future__ import annotations
-
 import threading
 from contextlib import AbstractContextManager, nullcontext
 from datetime import date, datetime

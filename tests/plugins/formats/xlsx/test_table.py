@@ -1,7 +1,5 @@
 """The table of a sheet is found wherever it stands, and no cell is lost or misnamed."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from typing import Any

@@ -1,7 +1,5 @@
 """Workbooks are read as other programs write them, in bounded memory; anything else is refused with its cause."""
 
-from __future__ import annotations
-
 import re
 import tracemalloc
 from datetime import date, datetime, time

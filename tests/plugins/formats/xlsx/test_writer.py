@@ -1,7 +1,5 @@
 """A written cell has the value that was meant, as another library reads it, or the value is refused."""
 
-from __future__ import annotations
-
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from typing import Any

@@ -1,7 +1,5 @@
 """XML: a plain tree by local names, hostile documents refused, and the form that is written."""
 
-from __future__ import annotations
-
 import json
 from decimal import Decimal
 from typing import Any

@@ -1,7 +1,5 @@
 """A changed tree goes back into the document it came from; what would be lost is refused until the step allows it."""
 
-from __future__ import annotations
-
 import copy
 from decimal import Decimal
 from typing import Any

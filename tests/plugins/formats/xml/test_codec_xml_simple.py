@@ -1,7 +1,5 @@
 """The short way for simple XML gives the tree of the whole parser, or leaves the document to it."""
 
-from __future__ import annotations
-
 import json
 import random
 from typing import Any

@@ -1,7 +1,5 @@
 """`xpath()` on XML that was not decoded."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

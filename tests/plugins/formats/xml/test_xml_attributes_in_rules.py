@@ -1,7 +1,5 @@
 """An attribute that comes and goes does not change what rules, keys and writers see of an XML element."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

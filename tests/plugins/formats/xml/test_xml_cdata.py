@@ -1,7 +1,5 @@
 """`cdata` and `empty` change the spelling of a document, new or read, and never its content."""
 
-from __future__ import annotations
-
 import pytest
 from esb_plugins.formats.xml import esb_codecs
 from lxml import etree

@@ -1,7 +1,5 @@
 """`@xmlns` and `@xmlns:PREFIX` in a tree declare namespaces."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A DOCTYPE without entities is passed over wherever XML is parsed. No entity is expanded or dropped."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """XML in the encodings that programs write: read right, or refused with the encoding to write."""
 
-from __future__ import annotations
-
 import pytest
 from support.open_codecs import cut, xml_codec
 

@@ -1,7 +1,5 @@
 """The readers of esb agree with lxml on sequences of mutated documents."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 

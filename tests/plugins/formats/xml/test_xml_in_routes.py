@@ -1,8 +1,6 @@
 """XML that a route writes has the order of its schema and declares its prefixes. No spelling of the input is lost or
 refused without a word."""
 
-from __future__ import annotations
-
 import pytest
 from esb_plugins.formats.xml.codec import XmlCodec
 from esb_plugins.formats.xml.options import Options

@@ -1,7 +1,5 @@
 """A text or a number in the place of an XML element changes its text and leaves its attributes."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

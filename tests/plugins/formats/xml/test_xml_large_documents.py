@@ -1,7 +1,5 @@
 """A large XML document is read in chunks, with the same result and in less memory."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

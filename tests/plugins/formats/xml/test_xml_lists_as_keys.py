@@ -1,7 +1,5 @@
 """Repeated XML elements are the same key with and without attributes, and no program gets a list as Python prints it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

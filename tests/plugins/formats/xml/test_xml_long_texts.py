@@ -1,7 +1,5 @@
 """A text may be as long as a document. The limits for depth and entities hold for such a document too."""
 
-from __future__ import annotations
-
 import pytest
 from esb_plugins.adapters.soap.wire import unpack
 from esb_plugins.formats.hl7 import Hl7Codec

@@ -1,7 +1,5 @@
 """A text with elements in it keeps its words in their order, or the message is refused."""
 
-from __future__ import annotations
-
 import copy
 
 import pytest

@@ -1,7 +1,5 @@
 """The writer prepares names once, spells plain values directly, and writes lists by column. None changes a result."""
 
-from __future__ import annotations
-
 import cProfile
 import random
 from datetime import UTC, date, datetime

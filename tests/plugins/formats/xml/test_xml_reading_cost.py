@@ -1,7 +1,5 @@
 """Reading avoids work that ordinary documents do not need, and still finds what is unusual."""
 
-from __future__ import annotations
-
 import cProfile
 import random
 from collections import Counter

@@ -1,7 +1,5 @@
 """A change of one element leaves the bytes of all others."""
 
-from __future__ import annotations
-
 import pytest
 from esb_plugins.formats.xml.codec import XmlCodec
 from esb_plugins.formats.xml.options import Options

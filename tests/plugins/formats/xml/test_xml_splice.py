@@ -1,7 +1,5 @@
 """Values that are put into the original text give the document that editing its elements gives."""
 
-from __future__ import annotations
-
 import random
 from decimal import Decimal
 from typing import Any

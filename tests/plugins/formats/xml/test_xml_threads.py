@@ -1,7 +1,5 @@
 """No parser and no stylesheet of lxml is used by two threads."""
 
-from __future__ import annotations
-
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any

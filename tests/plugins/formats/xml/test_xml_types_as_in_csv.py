@@ -1,7 +1,5 @@
 """`types` reads the text of an element or an attribute as it reads a cell of CSV."""
 
-from __future__ import annotations
-
 import pytest
 from support.open_codecs import csv_codec, xml_codec
 

@@ -1,7 +1,5 @@
 """YAML 1.2 as data: no guessed types, no tags, no bombs."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

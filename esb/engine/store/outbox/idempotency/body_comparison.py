@@ -1,7 +1,5 @@
 """Compares the body of a message with that of the first message under the same key."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from contextlib import suppress

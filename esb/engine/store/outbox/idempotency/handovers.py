@@ -1,7 +1,5 @@
 """Applies idempotency keys to the messages that one route hands to another."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from esb.engine.store.outbox.idempotency.ledger import ScopedKey, find_entry, key_scope, save_key, stored_payload

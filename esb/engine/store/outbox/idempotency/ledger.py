@@ -1,7 +1,5 @@
 """The table `ledger`: reads, saves and deletes the keys by which repeated messages are recognised."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Sequence
 from typing import Any, Final

@@ -2,8 +2,6 @@
 gives it another uid.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from esb.engine.store.outbox.rows import DELIVERY_CELLS, HELD_STATES, MESSAGE_CELLS, PendingWrite, fingerprint

@@ -6,8 +6,6 @@ second attempt of its sender, or a new message with equal content. Nothing tells
 If the route has its own `once`, that key must be known too. Other content under it stays a conflict.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec.structs import replace

@@ -11,8 +11,6 @@ The broker's flag says only that it has tried before. The equal message in the s
 whose acknowledgement has arrived. Nothing tells these two apart, and taking a twin for a repeat would lose it.
 """
 
-from __future__ import annotations
-
 import struct
 from collections import defaultdict
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """Looks up which source message ids a route has already received, and the hash of the body that came with each."""
 
-from __future__ import annotations
-
 import hashlib
 import sqlite3
 from collections.abc import Iterator, Sequence

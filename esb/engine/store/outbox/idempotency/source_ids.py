@@ -4,8 +4,6 @@ The ledger's key of a source message id is `SOURCE:ID`. Where the message's uid 
 and the index of uids leads to the row. Such keys count up, however random the sender's ids are.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections import defaultdict
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """Results from an analyser: each acknowledged frame is on disk, and only whole messages are delivered."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import AsyncIterator

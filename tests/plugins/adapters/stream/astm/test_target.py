@@ -1,7 +1,5 @@
 """Orders to an analyser, alone and on the connection of a source."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
