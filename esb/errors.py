@@ -3,13 +3,11 @@
 import os
 import re
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import Any, Final, Self
+lazy from concurrent.futures import Future
 
 from msgspec import Struct
 from msgspec.structs import replace
-
-if TYPE_CHECKING:
-    from concurrent.futures import Future
 
 EXCERPT_MARK: Final = "; it said "
 CAUSE_MARK: Final = "; its reason is "

@@ -6,6 +6,8 @@ from functools import lru_cache
 from typing import Final
 
 from msgspec import Struct
+lazy from cryptography.hazmat.primitives.hashes import SHA256
+lazy from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from esb.errors import SecretMissing
 
@@ -62,7 +64,4 @@ def parse_keys(text: str, name: str) -> Keys:
 
 @lru_cache(maxsize=256)
 def _derive(material: bytes, purpose: str, size: int) -> bytes:
-    from cryptography.hazmat.primitives.hashes import SHA256
-    from cryptography.hazmat.primitives.kdf.hkdf import HKDF
-
     return HKDF(SHA256(), size, salt=None, info=f"esb {purpose}".encode()).derive(material)

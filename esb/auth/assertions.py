@@ -5,18 +5,21 @@ import warnings
 from base64 import urlsafe_b64encode
 from collections.abc import Mapping
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import msgspec
 from msgspec import Struct
+lazy from cryptography import x509
+lazy from cryptography.hazmat.primitives import hashes, serialization
+lazy from cryptography.hazmat.primitives.asymmetric import rsa
+lazy from joserfc import jws
+lazy from joserfc.errors import JoseError, SecurityWarning
+lazy from joserfc.jwk import ECKey, RSAKey
 
 from esb.auth.secret_texts import Resolve, SecretTexts
 from esb.config.specs.access import AuthSpec
 from esb.errors import Unauthorized
 from esb.network.pem import read_pem
-
-if TYPE_CHECKING:
-    from joserfc.jwk import ECKey, RSAKey
 
 JWT_GRANT: Final = "urn:ietf:params:oauth:grant-type:jwt-bearer"
 JWT_CLIENT: Final = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer"
@@ -39,9 +42,6 @@ class SigningKey(Struct, frozen=True):
 
 def sign_assertion(spec: AuthSpec, resolve: Resolve, now: float) -> str:
     """Builds and signs the JWT for one token request. Raises Unauthorized if the private key cannot sign it."""
-    from joserfc import jws
-    from joserfc.errors import JoseError
-
     request = spec.token_request
     texts = SecretTexts(resolve)
     signing = read_signing_key(spec, resolve)
@@ -81,8 +81,6 @@ def has_scope_in_assertion(spec: AuthSpec, resolve: Resolve) -> bool:
 
 def read_signing_key(spec: AuthSpec, resolve: Resolve) -> SigningKey:
     """Reads the `private_key` of a login. Raises Unauthorized."""
-    from joserfc.errors import JoseError
-
     try:
         return _read_key(resolve(spec.token_request.private_key, "private_key"))
     except JoseError, ValueError, TypeError, KeyError:  # their texts may quote the key
@@ -112,10 +110,6 @@ def _read_key(text: str) -> SigningKey:
 
 def _read_pem(text: str) -> SigningKey:
     """Parses a private key in PEM. If the text also has a certificate of the key, that gives the thumbprints."""
-    from cryptography import x509
-    from cryptography.hazmat.primitives import hashes, serialization
-    from cryptography.hazmat.primitives.asymmetric import rsa
-
     pem = read_pem(text)
     private = serialization.load_pem_private_key(pem.key.encode(), None, unsafe_skip_rsa_key_validation=True)
     key = _import_key(pem.key, is_rsa=isinstance(private, rsa.RSAPrivateKey))
@@ -129,9 +123,6 @@ def _read_pem(text: str) -> SigningKey:
 
 
 def _import_key(value: str | dict[str, Any], *, is_rsa: bool) -> RSAKey | ECKey:
-    from joserfc.errors import SecurityWarning
-    from joserfc.jwk import ECKey, RSAKey
-
     with warnings.catch_warnings(action="ignore", category=SecurityWarning):  # the provider decides on the length
         return RSAKey.import_key(value) if is_rsa else ECKey.import_key(value)
 

@@ -4,7 +4,6 @@ import shutil
 import time
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 import msgspec
@@ -16,11 +15,15 @@ from esb.cli.options import config_option, json_option
 from esb.cli.output import CommandError, as_command_errors, print_next, print_response, print_with_next
 from esb.cli.terminal import print_line
 from esb.config.dated_backups import dated_place, delete_oldest, identify_folder
-
-if TYPE_CHECKING:
-    from esb.admin.operation.backup import BackedUp
-    from esb.admin.store.backup import Restored
-    from esb.cli.connection import BusConfig
+lazy from esb.admin.operation.backup import BackedUp
+lazy from esb.admin.store.backup import Restored
+lazy from esb.admin.store.backup import restore as restore_store
+lazy from esb.admin.store.backup_failure import record_failure
+lazy from esb.admin.store.data_folder import check_bus_keys, read_worker_count
+lazy from esb.cli.config_files import load_config
+lazy from esb.cli.connection import BusConfig
+lazy from esb.clock import SystemClock
+lazy from esb.engine.store.sqlite.locations import find_stores
 
 
 def _request_backup(config: BusConfig, request: Mapping[str, object]) -> BackedUp:
@@ -30,8 +33,6 @@ def _request_backup(config: BusConfig, request: Mapping[str, object]) -> BackedU
     try:
         response: BackedUp = call_api(config, "POST", "/backup", request)
     except CommandError as error:
-        from esb.admin.store.backup_failure import record_failure
-
         if error.code != 1:  # with 1 the bus has answered
             record_failure(config.data_folder, error.message)
         raise
@@ -84,10 +85,6 @@ def restore(place: Path, file: Path | None, as_json: bool) -> None:
     store. After the next start all targets are paused, and esb says how many deliveries may be repeated; `esb resume
     bus` continues. Exits with 3 when the backup cannot be restored.
     """
-    from esb.admin.store.data_folder import check_bus_keys, read_worker_count
-    from esb.cli.config_files import load_config
-    from esb.clock import SystemClock
-
     config, _ = load_config(file)
     with as_command_errors():
         check_bus_keys(place, config.data_folder)
@@ -103,9 +100,6 @@ def restore(place: Path, file: Path | None, as_json: bool) -> None:
 
 
 def _restore_stores(place: Path, data: Path, now: float) -> Restored:
-    from esb.admin.store.backup import restore as restore_store
-    from esb.engine.store.sqlite.locations import find_stores
-
     if set(find_stores(place)) - {0} or (data / "workers").exists():
         return require_workers().restore(place, data, now)
     restored = restore_store(place, data, now)

@@ -4,7 +4,7 @@ import os
 import time
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, TypedDict
+from typing import TypedDict
 
 from esb.admin.api.addresses import DISK_PATH, admin_addresses
 from esb.cli.connection import ApiError, BusConfig, NotConnected, request_address
@@ -22,9 +22,9 @@ from esb.config.file_paths import (
 )
 from esb.config.head import ConfigHead, equals_snapshot, is_host_and_port, read_config_head
 from esb.errors import ConfigError, SecretMissing
-
-if TYPE_CHECKING:
-    from esb.config.model import Config
+lazy from esb.cli.config_files import load_config, load_last_good
+lazy from esb.config.model import Config
+lazy from esb.config.specs.bus import BusSettings
 
 
 class WithEnvironment(TypedDict):
@@ -94,8 +94,6 @@ def _names_other_address(head: ConfigHead) -> bool:
 
 def _has_only_known_keys(file: Path) -> bool:
     """Whether `[bus]` has no unknown key. With a mistyped `admin_tls`, the command would send its key in plain text."""
-    from esb.config.specs.bus import BusSettings
-
     environment = current_environment()
     files = [file, overlay_path(file, environment)] if environment else [file]
     return all(key in BusSettings.__struct_fields__ for path in files for key in read_bus_section(path))
@@ -120,8 +118,6 @@ def _request_errors(head: ConfigHead, wait_s: float) -> DiskErrors:
 def load_reachable_config(file: Path | None) -> tuple[Config, list[str]]:
     """Loads the configuration on disk or, when that is invalid, the last one that ran, so that a running bus can still
     be reached. The second value has the lines that were printed about the errors."""
-    from esb.cli.config_files import load_config, load_last_good
-
     try:
         return load_config(file)[0], []
     except CommandError as error:

@@ -4,21 +4,18 @@
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 from msgspec import Struct
 
 from esb.cli.output import CommandError
 from esb.hooks import call_hook, hook_spec
-
-if TYPE_CHECKING:
-    from esb.admin.monitoring.bus_status import BusStatus
-    from esb.admin.operation.backup import BackedUp
-    from esb.admin.store.backup import Restored
-    from esb.cli.service_manager import ServiceManager
-    from esb.config.model import Config
-    from esb.engine.cluster import Workers
+lazy from esb.admin.monitoring.bus_status import BusStatus
+lazy from esb.admin.operation.backup import BackedUp
+lazy from esb.admin.store.backup import Restored
+lazy from esb.cli.service_manager import ServiceManager
+lazy from esb.config.model import Config
+lazy from esb.engine.cluster import Workers
 
 Finding = dict[str, str]
 

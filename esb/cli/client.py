@@ -7,7 +7,8 @@ import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy import asyncio
 
 from esb.admin.api.addresses import JOURNAL_PATH
 from esb.admin.api.merge_rules import gaps_of
@@ -20,10 +21,12 @@ from esb.cli.terminal import current_user, print_line, print_lines
 from esb.config.head import ConfigHead
 from esb.errors import EsbError, SecretMissing, StoreError, StoreKeyMissing
 from esb.redaction import printable
-
-if TYPE_CHECKING:
-    from esb.admin.api.merge_rules import AbsentJson
-    from esb.config.model import Config
+lazy from esb.admin.access.payload_audit import VIEW_ACTION, list_ids
+lazy from esb.admin.api.merge_rules import AbsentJson
+lazy from esb.cli.offline_store import call_stores, record_offline
+lazy from esb.config.model import Config
+lazy from esb.engine.store.sqlite.locations import find_stores
+lazy from esb.engine.store.sqlite.open_checks import find_lock_holder
 
 
 class NoResponse(NotConnected):
@@ -98,15 +101,11 @@ def _print_absent(response: Any, quiet: bool) -> Any:
 
 def record_view(config: Config, command: str, ids: Sequence[str] = ()) -> None:
     """Writes to the journal that a command shows payloads which it has read from the stores itself."""
-    from esb.admin.access.payload_audit import VIEW_ACTION, list_ids
-
     record_command(config, VIEW_ACTION, " ".join([command, *list_ids(ids)]))
 
 
 def record_command(config: Config, what: str, command: str, why: str = "") -> None:
     """Writes to the audit log that a command has shown payloads or was refused. The bus may be running or stopped."""
-    from esb.cli.offline_store import record_offline
-
     try:
         record = {"what": what, "actor": current_user(), "object": command, "why": why}
         _call_running(config, "POST", JOURNAL_PATH, record)
@@ -160,10 +159,6 @@ def _call(config: Config, method: str, path: str, request: Mapping[str, Any], lo
     except NotConnected:
         if not local:
             raise
-    import asyncio
-
-    from esb.cli.offline_store import call_stores
-
     return asyncio.run(call_stores(config, method, path, request))
 
 
@@ -171,8 +166,6 @@ async def call_http(config: Config, method: str, path: str, request: Mapping[str
     """Sends a request to the running bus from a thread, because the caller's event loop may have to serve the request
     itself.
     """
-    import asyncio
-
     return await asyncio.to_thread(_call_running, config, method, path, request)
 
 
@@ -199,9 +192,6 @@ def _call_running(config: Config, method: str, path: str, request: Mapping[str, 
 
 def _find_store_holders(config: Config, cause: Exception) -> list[str]:
     """For each store the process that has it open, or "". Raises NoResponse when this user may not find that out."""
-    from esb.engine.store.sqlite.locations import find_stores
-    from esb.engine.store.sqlite.open_checks import find_lock_holder
-
     try:
         return [find_lock_holder(folder) for folder in find_stores(config.data_folder).values()]
     except PermissionError as error:

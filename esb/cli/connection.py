@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from contextlib import closing, suppress
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 from urllib.parse import quote, urlencode
 
 from esb.admin.api.addresses import (
@@ -26,10 +26,9 @@ from esb.cli.terminal import current_user
 from esb.errors import EsbError
 from esb.network.pem import read_pem
 from esb.redaction import Secrets
-
-if TYPE_CHECKING:
-    from esb.config.head import ConfigHead
-    from esb.config.model import Config
+lazy from esb.config.head import ConfigHead
+lazy from esb.config.model import Config
+lazy from esb.network.tls import client_context
 
 type BusConfig = Config | ConfigHead
 """Enough of a configuration to reach its bus."""
@@ -160,8 +159,6 @@ def _client_tls(certificate: Path) -> ssl.SSLContext:
     Trusts the certificate of `[bus] admin_tls` itself, under any name: the address may stand for every interface. Where
     the file is missing, the authorities of the system check the server.
     """
-    from esb.network.tls import client_context
-
     try:
         own = read_pem(certificate.read_bytes()).certificates[0]
         context = client_context(ca_text=own.text)

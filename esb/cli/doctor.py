@@ -8,7 +8,6 @@ import sqlite3
 import time
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 from msgspec.structs import replace
@@ -31,12 +30,10 @@ from esb.engine.store.sqlite.machine_needs import NEW_SQLITE, file_system, list_
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME
 from esb.errors import ConfigError, EsbError, SecretMissing
 from esb.plugin.registry import Registry
-
-if TYPE_CHECKING:
-    from esb.admin.monitoring.health import Readiness
-    from esb.admin.operation.targets import Probed
-    from esb.admin.serializers import ProblemJson
-
+lazy from esb.admin.monitoring.health import Readiness
+lazy from esb.admin.operation.targets import Probed
+lazy from esb.admin.serializers import ProblemJson
+lazy from esb.cli.client import NoResponse, call_http
 
 WAL_BUG_FIXED = (3, 51, 3)
 """The first SQLite version in which several processes can write in WAL mode without corruption."""
@@ -188,8 +185,6 @@ def _check_store(folder: Path, whose: str) -> list[Finding]:
 
 
 def _check_bus(config: Config) -> list[Finding]:
-    from esb.cli.client import NoResponse, call_http
-
     try:
         ready: Readiness = asyncio.run(call_http(config, "GET", "/ready", {}))
         added = [item for checks in list_doctor_checks() for item in checks.while_running(config)]
@@ -246,8 +241,6 @@ def _check_ports(config: Config) -> list[Finding]:
 
 
 def _check_target(config: Config, name: str) -> Finding:
-    from esb.cli.client import call_http
-
     try:
         response: Probed = asyncio.run(call_http(config, "POST", "/probe", {"target": name}))
     except (OSError, EsbError) as error:

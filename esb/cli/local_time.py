@@ -5,15 +5,15 @@ import time
 from collections.abc import Mapping
 from contextlib import suppress
 from datetime import UTC, datetime, tzinfo
-from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
+from typing import Any, Final, TypeVar, cast
 
 import click
 
 from esb.cli.terminal import print_line
 from esb.config.head import bus_time_zone
-
-if TYPE_CHECKING:
-    from esb.cli.connection import BusConfig
+lazy from esb.admin.request_values import BadRequest
+lazy from esb.admin.typed_times import parse_wall_time, place_in_zone
+lazy from esb.cli.connection import BusConfig
 
 _API_TIME: Final = re.compile(r"[12]\d{3}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}\+00:00")
 _TIME_FIELDS: Final = frozenset(
@@ -37,9 +37,6 @@ def read_typed_time(text: str, config: BusConfig) -> str:
 
     Any other text is returned unchanged. Ends with 2 for a local time that the clocks skip or repeat.
     """
-    from esb.admin.request_values import BadRequest
-    from esb.admin.typed_times import parse_wall_time, place_in_zone
-
     if (wall := parse_wall_time(text)) is None:
         return text
     zone = bus_time_zone(config)

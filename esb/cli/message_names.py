@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
 import click
 from msgspec import Struct
@@ -16,12 +16,9 @@ from esb.cli.output import CommandError, is_interactive, print_table
 from esb.cli.terminal import print_line, print_lines
 from esb.errors import EsbError, counted
 from esb.redaction import printable
-
-if TYPE_CHECKING:
-    from esb.admin.changes.impact_view import ImpactJson
-    from esb.admin.messages.message_names import MessageNames
-    from esb.admin.messages.search import SearchResult
-
+lazy from esb.admin.changes.impact_view import ImpactJson
+lazy from esb.admin.messages.message_names import MessageNames
+lazy from esb.admin.messages.search import SearchResult
 
 MAX_CANDIDATES = 5
 

@@ -5,7 +5,7 @@ import re
 import shlex
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 import click
 
@@ -14,11 +14,8 @@ from esb.cli.local_time import with_local_times
 from esb.cli.terminal import print_fault, print_json, print_line, print_lines, print_text
 from esb.errors import ConfigError, SecretMissing, StoreError, counted
 from esb.redaction import printable
-
-if TYPE_CHECKING:
-    from esb.admin.messages.step_view import ExplanationJson, LineJson
-    from esb.admin.serializers import TargetWaiting
-
+lazy from esb.admin.messages.step_view import ExplanationJson, LineJson
+lazy from esb.admin.serializers import TargetWaiting
 
 T = TypeVar("T")
 R = TypeVar("R", bound=Mapping[str, object])

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import click
 from msgspec import Struct
+lazy import uvloop
 
 from esb.admin.api.http_api import serve_api
 from esb.admin.api.members import Members
@@ -186,8 +187,6 @@ def _refuse_overwritten_secrets(last_good: Config, registry: Registry) -> None:
 
 
 def _run_loop(config: Config, main: Coroutine[object, object, int]) -> int:
-    import uvloop
-
     # The store's thread needs the interpreter lock a few times for each commit: the usual 5 ms would delay it.
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     with (

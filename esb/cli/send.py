@@ -3,7 +3,7 @@
 import base64
 from collections import Counter
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, BinaryIO, TypedDict
+from typing import Any, BinaryIO, TypedDict
 
 import click
 
@@ -13,13 +13,14 @@ from esb.cli.output import print_response, print_with_next, require_known
 from esb.cli.repair.export_edit import body_text
 from esb.cli.terminal import print_line, print_lines, print_text
 from esb.redaction import printable
-
-if TYPE_CHECKING:
-    from esb.admin.messages.inject import Injected
-    from esb.admin.serializers import BodyJson
-    from esb.config.model import Config
-    from esb.config.specs.checks import TestSpec
-
+lazy from esb.admin.messages.inject import Injected
+lazy from esb.admin.serializers import BodyJson, body_json
+lazy from esb.cli.authoring.test import run_in_memory
+lazy from esb.cli.config_files import load_config
+lazy from esb.config.model import Config
+lazy from esb.config.specs.checks import TestSpec
+lazy from esb.engine.store.outbox.facts import is_request
+lazy from esb.testing.config_tests import dry_run_message
 
 START_TIMEOUT_S = 15.0
 """How long to wait for a bus that is starting: `esb run &` and `esb send` may be typed in one line."""
@@ -97,8 +98,6 @@ def _print_accepted(response: Injected) -> None:
 
 def dry_run_spec(config: Config, route: str, headers: dict[str, str], file_name: str) -> TestSpec:
     """A test that sends a file and expects nothing. Ends with 2 for an unknown route."""
-    from esb.config.specs.checks import TestSpec
-
     require_known("route", route, config.routes)
     given = {"header": headers, "source": {"name": file_name}}
     return TestSpec(name="dry", place=(), route=route, given=given, expect={})
@@ -106,12 +105,6 @@ def dry_run_spec(config: Config, route: str, headers: dict[str, str], file_name:
 
 def _dry_run(file: Path | None, route: str, body: BinaryIO, headers: dict[str, str]) -> DryRun:
     """The outcome of a message in a bus in memory, whose targets accept everything."""
-    from esb.admin.serializers import body_json
-    from esb.cli.authoring.test import run_in_memory
-    from esb.cli.config_files import load_config
-    from esb.engine.store.outbox.facts import is_request
-    from esb.testing.config_tests import dry_run_message
-
     config, registry = load_config(file)
     spec = dry_run_spec(config, route, headers, click.format_filename(body.name, shorten=True))
     outcome = run_in_memory(dry_run_message(config, registry, spec, body.read()))

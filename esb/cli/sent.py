@@ -1,14 +1,11 @@
 """Prints bodies: the output of each step, the request of a delivery, and the target's response."""
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
 
 from esb.cli.terminal import print_line, print_lines
-
-if TYPE_CHECKING:
-    from esb.admin.messages.message_view import DeliveryDetails
-    from esb.admin.messages.step_view import ExplanationJson
-    from esb.admin.serializers import BodyJson
+lazy from esb.admin.messages.message_view import DeliveryDetails
+lazy from esb.admin.messages.step_view import ExplanationJson
+lazy from esb.admin.serializers import BodyJson
 
 
 def print_sent(delivery: DeliveryDetails) -> None:

@@ -3,14 +3,12 @@
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from esb.admin.monitoring.incidents import with_all_problems
 from esb.cli.service_manager import ServiceManager
 from esb.errors import counted, join_first
-
-if TYPE_CHECKING:
-    from esb.admin.monitoring.bus_status import BusStatus
+lazy from esb.admin.monitoring.bus_status import BusStatus
 
 log = logging.getLogger("esb")
 

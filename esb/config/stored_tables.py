@@ -8,16 +8,14 @@ import hashlib
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 from msgspec import Struct
 
 from esb.errors import ConfigError, Problem
 from esb.hooks import call_hook, hook_spec
-
-if TYPE_CHECKING:
-    from esb.config.model import Config
+lazy from esb.config.model import Config
 
 STORED_FOLDER: Final = "changed-tables"
 EDITS_FOLDER: Final = "open-edits"

@@ -10,6 +10,9 @@ from collections.abc import Iterator
 from itertools import count
 from typing import Final, TypeVar
 
+lazy from cryptography.exceptions import InvalidTag
+lazy from cryptography.hazmat.primitives.ciphers.aead import AESGCM, AESSIV
+
 from esb.errors import StoreCorrupt
 from esb.keys import Key, Keys
 
@@ -99,8 +102,6 @@ class _KeyCipher:
     """The AES-GCM and AES-SIV ciphers of one key, with the prefixes that mark its values."""
 
     def __init__(self, key: Key) -> None:
-        from cryptography.hazmat.primitives.ciphers.aead import AESGCM, AESSIV
-
         self.bytes_prefix = BYTES_MARK + bytes.fromhex(key.id)
         self.text_prefix = TEXT_MARK + key.id
         self.gcm = AESGCM(key.derive("store values"))
@@ -117,8 +118,6 @@ class KeyedCipher(Cipher):
     is_on = True
 
     def __init__(self, keys: Keys) -> None:
-        from cryptography.exceptions import InvalidTag
-
         self._faults = (InvalidTag, ValueError)
         self.use(keys)
 

@@ -11,6 +11,11 @@ from importlib import resources
 from pathlib import Path
 from typing import Any, Final
 
+lazy import google
+lazy from google.protobuf import descriptor_pb2, descriptor_pool
+lazy from google.protobuf.message import DecodeError
+lazy from grpc_tools import protoc
+
 from esb.message.caches import sized_cache
 from esb.message.schemas import Schema, reference_file
 from esb.message.temporary_files import temporary_folder
@@ -45,9 +50,6 @@ _LOCK: Final = threading.Lock()
 def compile_proto(schema: Schema) -> Any:
     """The `FileDescriptor` of a Protobuf schema, in a pool of its own. Raises ValueError with the compiler's first
     error, which has line and column."""
-    from google.protobuf import descriptor_pb2, descriptor_pool
-    from google.protobuf.message import DecodeError
-
     texts = {reference_file("PROTOBUF", name): other.text for name, other in schema.dependencies().items()}
     texts = {**_CONFLUENT_FILES, **texts, _ROOT: schema.text}
     serialized = descriptor_pb2.FileDescriptorSet()
@@ -76,8 +78,6 @@ def _restore_map_entries(messages: Any) -> None:
 
 def _run_compiler(texts: Mapping[str, str], serialized: bytes) -> bytes:
     """The serialized descriptors of the root and of its imports. `serialized` are files that are compiled already."""
-    from grpc_tools import protoc
-
     with tempfile.TemporaryDirectory(prefix="esb-proto-", dir=temporary_folder()) as temporary:
         folder, output, errors, given = (Path(temporary, name) for name in ("in", "out", "errors", "given"))
         for name, text in texts.items():
@@ -100,8 +100,6 @@ def _run_compiler(texts: Mapping[str, str], serialized: bytes) -> bytes:
 def _library_paths() -> Iterator[str]:
     """The well-known types, and Google's common types if the package googleapis-common-protos is installed."""
     yield f"-I{resources.files('grpc_tools') / '_proto'}"
-    import google
-
     paths = (Path(folder, "type") for folder in google.__path__)
     yield from (f"-Igoogle/type={path}" for path in paths if path.is_dir())
 

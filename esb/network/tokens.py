@@ -9,6 +9,9 @@ from pathlib import Path
 from string import punctuation
 from typing import Final
 from urllib.parse import quote, urlencode, urlsplit
+lazy from email.utils import mktime_tz, parsedate_tz
+lazy from http.client import HTTPException
+lazy from urllib import request
 
 from esb.errors import Throttled, Unauthorized, Unavailable
 from esb.network.dialing import unreachable
@@ -52,9 +55,6 @@ def send_request(
     It uses the proxy of `$HTTPS_PROXY`, and follows no redirect. Raises Unavailable, and Throttled for a response that
     names a time to wait.
     """
-    from http.client import HTTPException
-    from urllib import request
-
     if not url.lower().startswith(("https://", "http://")):
         raise Unavailable("its URL begins with neither https:// nor http://")
     proxies = {scheme: proxy for scheme, proxy in request.getproxies().items() if scheme == "https"}
@@ -80,8 +80,6 @@ def send_request(
 
 def _check_no_pause(status: int, retry_after: str) -> None:
     """Raises Throttled if the header Retry-After has seconds or a date."""
-    from email.utils import mktime_tz, parsedate_tz
-
     if retry_after.strip().isdecimal():
         seconds = float(retry_after)
     elif (date := parsedate_tz(retry_after)) is not None:
@@ -93,8 +91,6 @@ def _check_no_pause(status: int, retry_after: str) -> None:
 
 def _proxy_of(url: str) -> str | None:
     """The URL of the proxy through which `send_request` calls a URL."""
-    from urllib import request
-
     proxy = request.getproxies().get("https") if url.lower().startswith("https:") else None
     if proxy is None or request.proxy_bypass(urlsplit(url).netloc):
         return None

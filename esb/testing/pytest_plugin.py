@@ -13,17 +13,15 @@ import threading
 from collections.abc import Callable, Iterator, Mapping
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
 from msgspec import Struct
 
 from esb.engine.store.outbox.accounting import check_accounting_now
-
-if TYPE_CHECKING:
-    from esb.clock import VirtualClock
-    from esb.plugin.sources import Accepted
-    from esb.testing.harness import Double, Harness
+lazy from esb.clock import VirtualClock
+lazy from esb.plugin.sources import Accepted
+lazy from esb.testing.harness import Double, Harness, open_harness
 
 
 class TestBus:
@@ -64,8 +62,6 @@ def bus(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[TestBus]:
         raise pytest.UsageError('the configuration is missing: @pytest.mark.esb(CONFIG, plugins=[...], real=["..."])')
     given = {"folder": tmp_path, **marker.kwargs}
     # pytest loads this module in every project; the bus is imported only for tests that use it.
-    from esb.testing.harness import open_harness
-
     with asyncio.Runner() as runner:
         opened = open_harness(*marker.args, **given)
         harness = runner.run(opened.__aenter__())

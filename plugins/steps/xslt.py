@@ -5,6 +5,7 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any
 
 from msgspec import Struct
+lazy from esb_plugins.formats.xml.stylesheet import load_stylesheet
 
 from esb import Component, Context, Expression, Reach, Step, hook
 
@@ -20,8 +21,6 @@ class XsltOptions(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def _open(options: XsltOptions, context: Context) -> AbstractAsyncContextManager[Step]:
-    from esb_plugins.formats.xml.stylesheet import load_stylesheet
-
     return nullcontext(load_stylesheet(options.stylesheet, options.params, context))
 
 

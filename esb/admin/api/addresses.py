@@ -6,14 +6,11 @@ import socket
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from esb.config.durable_write import write_whole
 from esb.config.file_paths import LOCAL_ADMIN
-
-if TYPE_CHECKING:
-    from esb.config.head import ConfigHead
-    from esb.config.model import Config
+lazy from esb.config.head import ConfigHead
+lazy from esb.config.model import Config
 
 log = logging.getLogger("esb.admin")
 

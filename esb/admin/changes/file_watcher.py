@@ -5,6 +5,8 @@ import logging
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
+lazy from watchfiles import awatch
+
 from esb.config.file_paths import COMPANION_FOLDERS
 from esb.config.locations import hash_files, rejection_reason
 from esb.config.model import Config
@@ -22,8 +24,6 @@ CHECK_INTERVAL_MS = 5000
 async def watch_files(current: Callable[[], Config], apply: Callable[[], Awaitable[object]]) -> None:
     """Calls `apply` after each change of the configuration's files. An error is logged once, and the old configuration
     stays. After Busy it tries again. Runs until cancelled."""
-    from watchfiles import awatch
-
     # A write since the configuration was loaded counts as a change. Files that were rolled back from do not.
     known = await _stable(current().file) if rejection_reason(current().file) else ""
     while True:

@@ -1,13 +1,10 @@
 """Words for the impact of a change, from the response of a plan or a canary. Commands and pages share them."""
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 from esb.engine.staged.chunk_limit import MAX_CHUNK_PARTS
 from esb.errors import counted
-
-if TYPE_CHECKING:
-    from esb.admin.changes.impact_view import DifferenceGroupJson, ImpactJson
+lazy from esb.admin.changes.impact_view import DifferenceGroupJson, ImpactJson
 
 MAX_SHOWN = 20
 """Groups of changed messages that are shown."""

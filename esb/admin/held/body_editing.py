@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from difflib import SequenceMatcher
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec import Struct
 
@@ -18,11 +18,8 @@ from esb.admin.plain_values import body_bytes
 from esb.admin.request_values import BadRequest
 from esb.message.bodies.content_type import ContentType
 from esb.message.masking.encodings import count_equal
-
-if TYPE_CHECKING:
-    from esb.admin.held.dead_letter_details import HeldDetails
-    from esb.admin.serializers import BodyJson
-
+lazy from esb.admin.held.dead_letter_details import HeldDetails
+lazy from esb.admin.serializers import BodyJson
 
 MAX_EDITED_BYTES: Final = 200_000
 MAX_COMPARED_LINES: Final = 2000

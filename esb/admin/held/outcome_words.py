@@ -1,10 +1,7 @@
 """Words for the outcomes of a release or replay. Commands and pages share them."""
 
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from esb.admin.held.outcome_counts import Counts, OutcomeCounts
-    from esb.admin.held.outcome_watch import Outcomes
+lazy from esb.admin.held.outcome_counts import Counts, OutcomeCounts
+lazy from esb.admin.held.outcome_watch import Outcomes
 
 
 def describe_counts(counts: Counts) -> str:

@@ -3,6 +3,7 @@
 import json
 from collections.abc import Callable
 from typing import Final
+lazy from xml.parsers import expat
 
 from msgspec import Struct
 
@@ -21,8 +22,6 @@ def _find_json_fault(body: bytes) -> str:
 
 
 def _find_xml_fault(body: bytes) -> str:
-    from xml.parsers import expat
-
     try:
         expat.ParserCreate().Parse(body, True)
     except expat.ExpatError as error:

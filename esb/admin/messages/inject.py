@@ -17,6 +17,7 @@ from esb.config.specs.checks import ScenarioSpec
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import EsbError, MessageError, describe, with_hint
 from esb.plugin.sources import Incoming
+lazy from esb.admin.messages.live_tests import run_live_test
 
 
 class InvalidStandIn(EsbError):
@@ -32,8 +33,6 @@ class TestResult(TypedDict):
 
 async def run_test(control: ControlBus, request: TryRequest) -> TestResult:
     """Sends a marked message through a route and compares the outcome with the expected one."""
-    from esb.admin.messages.live_tests import run_live_test
-
     bus = control.require_bus()
     route = check_name("route", request["route"], bus.config.routes, control.names)
     stand_ins = dict(request.get("to") or {})

@@ -3,21 +3,18 @@
 import re
 import shlex
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import Any, Final, TypeVar
 
 from esb.errors import counted
 from esb.message.csv.joined_rows import name_row
 from esb.redaction import one_line, printable
-
-if TYPE_CHECKING:
-    from esb.admin.held.release_preview import ReleasePreview, WriteJson
-    from esb.admin.messages.message_view import DecidedCase, MessageDetails
-    from esb.admin.messages.step_view import ExplanationJson
-    from esb.admin.messages.waiting_reasons import HaltJson
-    from esb.admin.serializers import AttemptJson
-    from esb.admin.store.failed_calls import FailedCall
-    from esb.admin.store.released_items import DroppedItem
-
+lazy from esb.admin.held.release_preview import ReleasePreview, WriteJson
+lazy from esb.admin.messages.message_view import DecidedCase, MessageDetails
+lazy from esb.admin.messages.step_view import ExplanationJson
+lazy from esb.admin.messages.waiting_reasons import HaltJson
+lazy from esb.admin.serializers import AttemptJson
+lazy from esb.admin.store.failed_calls import FailedCall
+lazy from esb.admin.store.released_items import DroppedItem
 
 Figures = TypeVar("Figures", bound=Mapping[str, Any])
 

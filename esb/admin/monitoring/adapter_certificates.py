@@ -3,7 +3,10 @@
 import asyncio
 from collections.abc import Iterable
 from contextlib import suppress
-from typing import TYPE_CHECKING, TypedDict, cast
+from typing import TypedDict, cast
+
+lazy from cryptography.hazmat.primitives.hashes import SHA256
+lazy from cryptography.x509 import Certificate
 
 from esb.admin.api.merge_rules import Earliest, Identity
 from esb.admin.control_bus import ControlBus
@@ -14,9 +17,6 @@ from esb.config.specs.components import ComponentSpec
 from esb.engine.routing.component_services import BusServices
 from esb.errors import EsbError
 from esb.redaction import one_line
-
-if TYPE_CHECKING:
-    from cryptography.x509 import Certificate
 
 
 class NamedCertificate(TypedDict):
@@ -58,8 +58,6 @@ def describe_peer_certificates(services: BusServices, row: str) -> list[str]:
 
 
 def _describe(certificate: Certificate) -> str:
-    from cryptography.hazmat.primitives.hashes import SHA256
-
     subject = one_line(certificate.subject.rfc4514_string(), 200)
     fingerprint = certificate.fingerprint(SHA256()).hex(":").upper()
     return f'"{subject}" (SHA-256 {fingerprint}, ends {certificate.not_valid_after_utc.date()})'

@@ -3,12 +3,11 @@
 from collections.abc import Sequence
 from datetime import tzinfo
 from operator import itemgetter
-from typing import TYPE_CHECKING, Annotated, Final, TypedDict
+from typing import Annotated, Final, TypedDict
 
 from msgspec import Struct
 
-if TYPE_CHECKING:
-    from esb.config.policies.opening_hours import OpeningHours
+lazy from esb.config.policies.opening_hours import OpeningHours
 
 MIN_WATCHED_S: Final = 10.0
 """A younger backlog is not said to stay: its samples may be from before its peak."""

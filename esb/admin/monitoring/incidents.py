@@ -3,7 +3,7 @@ the page and the alerts all read `find_incidents`. Pure functions."""
 
 import re
 from collections.abc import Collection, Iterator, Sequence
-from typing import TYPE_CHECKING, Final, Literal, cast
+from typing import Final, Literal, cast
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -12,14 +12,11 @@ from esb.admin.api.merge_rules import gaps_of
 from esb.admin.api.name_fields import ROUTE_COMPONENTS
 from esb.errors import join_first
 from esb.groups import group_pairs
-
-if TYPE_CHECKING:
-    from esb.admin.messages.waiting_reasons import HaltJson
-    from esb.admin.monitoring.bus_status import BusStatus, HeldCounts, ShownProblem
-    from esb.admin.monitoring.connections import ConnectionStatus
-    from esb.admin.monitoring.part_status import TargetStatus
-    from esb.admin.serializers import ProblemJson
-
+lazy from esb.admin.messages.waiting_reasons import HaltJson
+lazy from esb.admin.monitoring.bus_status import BusStatus, HeldCounts, ShownProblem
+lazy from esb.admin.monitoring.connections import ConnectionStatus
+lazy from esb.admin.monitoring.part_status import TargetStatus
+lazy from esb.admin.serializers import ProblemJson
 
 Severity = Literal["failing", "attention", "paused"]
 """The severity of an incident. "failing" holds up messages, "attention" waits for a person, "paused" is on purpose."""

@@ -11,6 +11,9 @@ from esb.config.specs.checks import ProbeSpec
 from esb.engine.bus import Bus
 from esb.engine.routing.component_services import Health
 from esb.errors import EsbError, describe
+lazy from esb.admin.messages.live_tests import run_live_test
+lazy from esb.testing.config_tests.run_one import given_body
+lazy from esb.testing.config_tests.wanted_files import with_wanted_files
 
 log = logging.getLogger("esb.probes")
 
@@ -70,10 +73,6 @@ def _next_run(probe: ProbeSpec, now: float) -> float:
 
 async def _run_probe(bus: Bus, probe: ProbeSpec) -> None:
     """Runs one probe. A failure is logged once, until the probe succeeds again."""
-    from esb.admin.messages.live_tests import run_live_test
-    from esb.testing.config_tests.run_one import given_body
-    from esb.testing.config_tests.wanted_files import with_wanted_files
-
     previous = bus.parts[ProbeResults].get(probe.name)
     name = f"probe.{probe.name}"
     try:

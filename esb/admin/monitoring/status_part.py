@@ -1,18 +1,15 @@
 """The share of a feature in the status of a bus."""
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING
 
 from msgspec import Struct
+lazy from prometheus_client import Metric
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.bus_status import BusStatus, WaitingDraft
 from esb.admin.serializers import InboxJson, InformationJson, LossJson, ProblemJson
 from esb.engine.bus import Bus
 from esb.hooks import hook_spec
-
-if TYPE_CHECKING:
-    from prometheus_client import Metric
 
 
 async def _no_fields(control: ControlBus) -> Mapping[str, list[str]]:

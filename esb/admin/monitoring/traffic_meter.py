@@ -2,13 +2,11 @@
 
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Final, Literal
+from typing import Final, Literal
 
-if TYPE_CHECKING:
-    from esb.clock import Clock
-    from esb.engine.metrics import Counters
-    from esb.engine.store.outbox.accounting import Entry
-
+lazy from esb.clock import Clock
+lazy from esb.engine.metrics import Counters
+lazy from esb.engine.store.outbox.accounting import Entry
 
 HISTORY_MINUTES: Final = 30
 RECENT_MINUTES: Final = 5

@@ -23,6 +23,9 @@ from esb.config.rules import check_rules, find_rules
 from esb.config.sections.waivers import apply_waivers
 from esb.errors import ConfigError, Problem, counted
 from esb.plugin.registry import Registry, load_plugins
+lazy from esb.admin.changes.trial_components import open_components
+lazy from esb.cli.docs import format_error_page
+lazy from esb.config.tools.json_schema import format_schema
 
 
 class CheckedProblem(TypedDict):
@@ -95,8 +98,6 @@ def check_config(file: Path, registry: Registry) -> tuple[Config | None, list[Pr
         return None, problems, []
     lines = {(problem.file, problem.line) for problem in _select_errors(problems)}
     today = datetime.fromtimestamp(SystemClock().now(), bus_time_zone(config)).date()
-    from esb.admin.changes.trial_components import open_components
-
     opened = asyncio.run(open_components(config, registry, today))
     problems += [problem for problem in opened if (problem.file, problem.line) not in lines]
     problems += check_review_days(config, today)
@@ -115,8 +116,6 @@ def _select_errors(problems: list[Problem]) -> list[Problem]:
 
 def _print_schema(file: Path | None) -> None:
     """Prints the JSON Schema, with the options of the configuration's plugins where there is a configuration."""
-    from esb.config.tools.json_schema import format_schema
-
     try:
         registry = load_config_plugins(find_config(file, os.environ))
     except ConfigError as error:
@@ -127,8 +126,6 @@ def _print_schema(file: Path | None) -> None:
 
 
 def _print_explanation(code: str) -> None:
-    from esb.cli.docs import format_error_page
-
     text = format_error_page(code)
     if text is None:
         raise CommandError(f"unknown code {code}. To search the manual, type: esb docs WORDS", 2)

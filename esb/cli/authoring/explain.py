@@ -4,7 +4,8 @@ import os
 from collections.abc import AsyncIterator, Collection, Coroutine
 from contextlib import ExitStack, asynccontextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
+lazy import asyncio
 
 import click
 from msgspec import to_builtins
@@ -17,13 +18,24 @@ from esb.cli.sent import print_steps
 from esb.cli.terminal import print_line
 from esb.config.file_paths import find_config
 from esb.errors import ConfigError, EsbError
-
-if TYPE_CHECKING:
-    from esb.admin.messages.message_trace import MessageExplanation
-    from esb.admin.messages.step_view import ExplanationJson
-    from esb.admin.monitoring.bus_status import BusStatus
-    from esb.config.model import Config
-    from esb.plugin.registry import Registry
+lazy from esb.admin.access.redactor import Redactor
+lazy from esb.admin.messages.message_trace import MessageExplanation
+lazy from esb.admin.messages.past_configs import ConfigUnavailable, PastConfigs
+lazy from esb.admin.messages.step_view import ExplanationJson, explain_steps
+lazy from esb.admin.monitoring.bus_status import BusStatus
+lazy from esb.admin.request_parsing import parse_time
+lazy from esb.admin.store_access import open_read_access
+lazy from esb.cli.authoring.target_output import print_target_output
+lazy from esb.cli.authoring.watching import repeat_on_save
+lazy from esb.cli.config_files import load_config
+lazy from esb.cli.send import dry_run_spec
+lazy from esb.clock import SystemClock
+lazy from esb.config.model import Config
+lazy from esb.dry_run.replan import open_watched_replanner
+lazy from esb.engine.register.naming import bind_offline
+lazy from esb.engine.store.config_changes import read_history
+lazy from esb.engine.store.sqlite.locations import find_stores
+lazy from esb.plugin.registry import Registry
 
 
 @click.command(epilog="Example: esb explain orders order.xml --output erp --watch; esb explain ID")
@@ -79,18 +91,12 @@ def explain(
             "steps": "1" if steps else None,
         }
         raise SystemExit(_print_explanation(_explain_stored(file, name, request), as_json))
-    from esb.cli.authoring.watching import repeat_on_save
-    from esb.cli.config_files import load_config
-
     sample = Path(getattr(body, "name", ""))
     parsed = parse_headers(headers)
 
     def show(data: bytes) -> int:
         config, registry = load_config(file)
         if output:
-            from esb.cli.authoring.target_output import print_target_output
-            from esb.cli.send import dry_run_spec
-
             spec = dry_run_spec(config, name, parsed, sample.name)
             return print_target_output(config, registry, spec, data, output, as_json=as_json)
         work = _explain_body(config, registry, name, data, sample.name, parsed, at, steps)
@@ -123,8 +129,6 @@ def _list_routes(file: Path | None) -> Collection[str]:
     """The routes of the running bus, or else those on disk."""
     with suppress(CommandError):
         return [route["name"] for route in cast("BusStatus", call_api(file, "GET", "/status", local=False))["routes"]]
-    from esb.cli.config_files import load_config
-
     return load_config(file)[0].routes
 
 
@@ -145,8 +149,6 @@ def _print_with_steps(response: ExplanationJson) -> None:
 
 
 def _run_explanation(work: Coroutine[Any, Any, object]) -> ExplanationJson:
-    import asyncio
-
     try:
         return cast("ExplanationJson", to_builtins(asyncio.run(work)))
     except EsbError as error:
@@ -163,12 +165,7 @@ async def _explain_body(
     at: str | None,
     steps: bool,
 ) -> object:
-    from esb.admin.access.redactor import Redactor
-    from esb.admin.messages.step_view import explain_steps
-    from esb.clock import SystemClock
     from esb.dry_run.explain import example_message, explain
-    from esb.dry_run.replan import open_watched_replanner
-    from esb.engine.register.naming import bind_offline
 
     today = today if at is None else bind_offline(today)
     names = today.names
@@ -191,12 +188,6 @@ async def _open_config_at(today: Config, at: str | None) -> AsyncIterator[Config
     if at is None:
         yield today
         return
-    from esb.admin.messages.past_configs import ConfigUnavailable, PastConfigs
-    from esb.admin.request_parsing import parse_time
-    from esb.admin.store_access import open_read_access
-    from esb.engine.store.config_changes import read_history
-    from esb.engine.store.sqlite.locations import find_stores
-
     moment = parse_time(read_typed_time(at, today))
     with ExitStack() as stack:
         known = [stack.enter_context(open_read_access(data)) for data in find_stores(today.data_folder).values()]

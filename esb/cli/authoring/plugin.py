@@ -4,7 +4,7 @@ import os
 from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, TextIO, get_args
+from typing import TextIO, get_args
 
 import click
 
@@ -18,9 +18,8 @@ from esb.config.tools.plugin_usage import DescribedPlugin, PluginUsage, describe
 from esb.errors import ConfigError
 from esb.plugin.component import Kind
 from esb.plugin.registry import Registry, load_plugins
-
-if TYPE_CHECKING:
-    from esb.testing.plugin_checks import Finding
+lazy from esb.testing.plugin_checks import Finding, check_plugin
+lazy from esb.testing.plugin_checks.process import check_in_file, check_shipped
 
 
 @click.group(epilog="Example: esb plugin list")
@@ -133,8 +132,6 @@ def check(path: Path, connect: bool, rule: str, server: TextIO | None, as_json: 
     """Check a plugin against the rules for plugins, with the peer of its sample. No test has to be written. PATH is
     its file or folder, or KIND:NAME for a shipped or installed component, such as target:http. Exits with 1 when a
     rule is broken."""
-    from esb.testing.plugin_checks import check_plugin
-
     kind, _, name = str(path).partition(":")
     if not path.exists() and kind not in (*get_args(Kind), "function"):
         raise click.BadParameter(
@@ -167,8 +164,6 @@ def check(path: Path, connect: bool, rule: str, server: TextIO | None, as_json: 
 
 def _check_by_name(kind: str, name: str, *, connect: bool, rule: str, server: str) -> list[Finding]:
     """Checks the shipped or installed component of this name, or else the project's. Raises ConfigError."""
-    from esb.testing.plugin_checks.process import check_in_file, check_shipped
-
     try:
         return check_shipped(kind, name, rule=rule, server=server)
     except ConfigError as error:

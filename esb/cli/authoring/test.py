@@ -5,10 +5,11 @@ import base64
 import logging
 from collections.abc import Coroutine, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, BinaryIO, TypedDict, TypeVar, cast
+from typing import Any, BinaryIO, TypedDict, TypeVar, cast
 
 import click
 from msgspec import to_builtins
+lazy import uvloop
 
 from esb.cli.client import call_api
 from esb.cli.config_files import load_config
@@ -24,12 +25,10 @@ from esb.plugin.registry import Registry
 from esb.testing.config_tests import Coverage, run_tests
 from esb.testing.config_tests.run_one import given_body
 from esb.testing.config_tests.wanted_files import with_wanted_files
-
-if TYPE_CHECKING:
-    from esb.admin.messages.inject import TestResult
-    from esb.testing.config_tests import Result
-    from esb.testing.config_tests.coverage import CoverageItem
-
+lazy from esb.admin.messages.inject import TestResult
+lazy from esb.testing.config_tests import Result
+lazy from esb.testing.config_tests.coverage import CoverageItem
+lazy from esb.testing.config_tests.generated_faults import generate_fault_tests
 
 T = TypeVar("T")
 
@@ -115,8 +114,6 @@ def _describe_coverage(covered: Coverage) -> CoverageJson:
 def run_in_memory(work: Coroutine[Any, Any, T]) -> T:
     """Runs work with a bus in memory. Its warnings are disabled, because the errors are simulated. Ends with 2 when the
     configuration is invalid or the route is stopped."""
-    import uvloop
-
     logging.disable(logging.WARNING)
     try:
         with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
@@ -129,8 +126,6 @@ def run_in_memory(work: Coroutine[Any, Any, T]) -> T:
 
 def _write_fault_tests(config: Config, registry: Registry, route: str, file: BinaryIO | None) -> None:
     """Writes the generated tests to a file. An existing file is never replaced."""
-    from esb.testing.config_tests.generated_faults import generate_fault_tests
-
     require_known("route", route, config.routes)
     path = config.folder / "tests" / f"{route}-faults.toml"
     if path.exists():

@@ -5,7 +5,7 @@ import sys
 from collections.abc import Mapping, Sequence
 from contextlib import redirect_stdout
 from pathlib import Path
-from typing import TYPE_CHECKING, Literal, NoReturn
+from typing import Literal, NoReturn
 
 from esb.admin.api.merge_rules import gaps_of, merge_values
 from esb.admin.changes.approvals import NotApproved
@@ -24,9 +24,7 @@ from esb.cli.changes.plan_output import print_changes
 from esb.cli.client import call_api
 from esb.cli.output import CommandError, format_next, print_response, print_table, require_known
 from esb.cli.terminal import print_json, print_line
-
-if TYPE_CHECKING:
-    from esb.admin.changes.config_view import ConfigJson
+lazy from esb.admin.changes.config_view import ConfigJson
 
 
 class GroupChange:

@@ -4,7 +4,7 @@ import os
 import sys
 from contextlib import redirect_stdout
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal
+from typing import Any, Literal
 
 import click
 
@@ -25,13 +25,12 @@ from esb.cli.output import (
 )
 from esb.cli.terminal import print_line, print_lines
 from esb.errors import EsbError, counted
-
-if TYPE_CHECKING:
-    from esb.admin.changes.config_versions import Applied, AppliedFiles, Approved, History, RolledBack
-    from esb.admin.monitoring.bus_status import BusStatus
-    from esb.cli.changes.all_nodes import GroupChange
-    from esb.cli.changes.plan import ShownPlan
-    from esb.cli.connection import BusConfig
+lazy from esb.admin.changes.config_versions import Applied, AppliedFiles, Approved, History, RolledBack
+lazy from esb.admin.monitoring.bus_status import BusStatus
+lazy from esb.cli.changes.all_nodes import GroupChange
+lazy from esb.cli.changes.plan import ShownPlan, make_plan, print_plan
+lazy from esb.cli.config_files import load_config, load_last_good
+lazy from esb.cli.connection import BusConfig
 
 
 @click.command(epilog='Example: esb apply; esb apply --yes; esb apply 3f9c1a7e --why "new partner"')
@@ -115,8 +114,6 @@ def _require_same_environment(file: Path | BusConfig | None) -> None:
 def _open_group(
     command: Literal["apply", "rollback"], file: Path | None, without: tuple[str, ...], as_json: bool
 ) -> GroupChange:
-    from esb.cli.changes.all_nodes import GroupChange
-
     return GroupChange(command, file, without, as_json)
 
 
@@ -133,9 +130,6 @@ def _agree_on_plan(group: GroupChange, plan: str, moves: tuple[str, ...], yes: b
 
 def _show_plan(file: Path | None, moves: tuple[str, ...], as_json: bool) -> ShownPlan:
     """Prints the plan, and returns it. Ends with 3 when the bus is stopped."""
-    from esb.cli.changes.plan import make_plan, print_plan
-    from esb.cli.config_files import load_config
-
     _require_same_environment(load_config(file)[0])
     plan = make_plan(file, moves)
     with redirect_stdout(sys.stderr if as_json else sys.stdout):
@@ -187,8 +181,6 @@ def approve(plan: str, moves: tuple[str, ...], why: str | None, file: Path | Non
 
 
 def _needs_signatures_to_start(file: Path | None) -> bool:
-    from esb.cli.config_files import load_last_good
-
     last_good = load_last_good(file)
     return last_good is not None and last_good[0].needs_signatures_to_start
 

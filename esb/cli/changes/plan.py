@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from itertools import groupby
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, TypedDict, cast
+from typing import Final, TypedDict, cast
 
 import click
 
@@ -53,11 +53,10 @@ from esb.config.model import Config
 from esb.engine.register.naming import bind_offline
 from esb.errors import ConfigError, EsbError, StoreError, counted
 from esb.manual.upgrade_notes import UpgradeNote
-
-if TYPE_CHECKING:
-    from esb.admin.changes.config_plan import PlanHashes
-    from esb.admin.changes.plan_main import PlanErrors
-    from esb.admin.changes.plan_process import SignedPlan
+lazy from esb.admin.changes.config_plan import PlanHashes
+lazy from esb.admin.changes.plan_main import PlanErrors
+lazy from esb.admin.changes.plan_process import SignedPlan
+lazy from esb.cli.changes.all_nodes import GroupChange
 
 _CORRECT: Final = "write the lines above, then: esb plan --upgrade"
 _START: Final = "make a backup with the earlier version, and stop its bus, then: esb run"
@@ -133,8 +132,6 @@ def plan(
         if _needs_lines(response["findings"], response["impact"]):
             raise SystemExit(1)
     elif all_nodes:
-        from esb.cli.changes.all_nodes import GroupChange
-
         group = GroupChange("apply", file, without, as_json)
         group.plan(moves, max(last, 1))
         group.print_plans()

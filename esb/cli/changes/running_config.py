@@ -4,7 +4,6 @@ import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from esb.admin.changes.plan_basis import NothingToCompare, PlanBasis, open_plan_basis, open_stored_config
 from esb.admin.store.config_history import find_applied, requested_plan
@@ -19,9 +18,7 @@ from esb.engine.store.reader import query_store
 from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import EsbError
 from esb.plugin.registry import Registry
-
-if TYPE_CHECKING:
-    from esb.admin.monitoring.bus_status import BusStatus
+lazy from esb.admin.monitoring.bus_status import BusStatus
 
 
 @contextmanager

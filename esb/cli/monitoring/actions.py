@@ -1,16 +1,13 @@
 """`esb actions`: lists the journal of actions."""
 
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
 from esb.cli.client import call_api
 from esb.cli.options import config_option, table_options
 from esb.cli.output import print_response, print_table
-
-if TYPE_CHECKING:
-    from esb.admin.monitoring.journal import Journal
+lazy from esb.admin.monitoring.journal import Journal
 
 
 @click.command(epilog="Example: esb actions --limit 10")

@@ -4,7 +4,7 @@ import time
 from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
 import click
 
@@ -28,20 +28,17 @@ from esb.cli.sent import print_sent
 from esb.cli.terminal import print_line, print_lines, print_text
 from esb.errors import counted
 from esb.redaction import printable
-
-if TYPE_CHECKING:
-    from esb.admin.messages.message_trace import Trace, TracedMessage
-    from esb.admin.messages.message_view import (
-        DecidedCase,
-        DeliveryDetails,
-        MessageDetails,
-        MessageList,
-        MessageWithBody,
-    )
-    from esb.admin.messages.search import SearchResult
-    from esb.admin.messages.waiting_reasons import WaitJson
-    from esb.admin.serializers import MessageJson
-
+lazy from esb.admin.messages.message_trace import Trace, TracedMessage
+lazy from esb.admin.messages.message_view import (
+    DecidedCase,
+    DeliveryDetails,
+    MessageDetails,
+    MessageList,
+    MessageWithBody,
+)
+lazy from esb.admin.messages.search import SearchResult
+lazy from esb.admin.messages.waiting_reasons import WaitJson
+lazy from esb.admin.serializers import MessageJson
 
 MAX_CASES = 12
 """Cases of one message that are printed."""

@@ -1,7 +1,7 @@
 """`esb sources`: shows the positions and the lag of sources, and resets a position."""
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from uuid import uuid4
 
 import click
@@ -13,11 +13,9 @@ from esb.cli.output import print_response, print_table, print_with_next
 from esb.cli.terminal import print_line
 from esb.errors import counted
 from esb.redaction import printable
-
-if TYPE_CHECKING:
-    from esb.admin.monitoring.source_lag import SourceLag
-    from esb.admin.operation.source_seek import SourceSought
-    from esb.admin.operation.sources import SourceList, SourcePosition, SourceReset
+lazy from esb.admin.monitoring.source_lag import SourceLag
+lazy from esb.admin.operation.source_seek import SourceSought
+lazy from esb.admin.operation.sources import SourceList, SourcePosition, SourceReset
 
 
 @click.group(invoke_without_command=True, epilog="Example: esb sources")

@@ -9,7 +9,7 @@ from contextlib import redirect_stdout
 from datetime import datetime
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
 
@@ -33,12 +33,10 @@ from esb.cli.output import CommandError, is_interactive, print_next, print_respo
 from esb.cli.terminal import print_line, print_lines, print_text
 from esb.errors import counted
 from esb.hooks import call_hook
-
-if TYPE_CHECKING:
-    from esb.admin.messages.backlog import WaitingList
-    from esb.admin.monitoring.bus_status import BusStatus
-    from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
-    from esb.admin.monitoring.status import Accounting
+lazy from esb.admin.messages.backlog import WaitingList
+lazy from esb.admin.monitoring.bus_status import BusStatus
+lazy from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
+lazy from esb.admin.monitoring.status import Accounting
 
 HEALTH_CHECK_WAIT_S: Final = 1.0
 """How long `--running` waits while the bus checks changed files. A health check has a time limit."""

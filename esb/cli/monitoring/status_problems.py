@@ -1,15 +1,11 @@
 """Lists the problems in a status, their contacts, and the first command to run. Pure functions."""
 
 from collections.abc import Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING
 
 from esb.admin.monitoring.incidents import STATE_OF_QUEUE, UNSHOWN_PROBLEMS, find_problems, problems_by_line
 from esb.errors import counted
-
-if TYPE_CHECKING:
-    from esb.admin.monitoring.bus_status import BusStatus
-    from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
-
+lazy from esb.admin.monitoring.bus_status import BusStatus
+lazy from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
 
 QUEUES = tuple(STATE_OF_QUEUE)
 STATE_OF_KIND = {"held": "held", **STATE_OF_QUEUE}

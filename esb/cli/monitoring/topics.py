@@ -1,7 +1,6 @@
 """`esb topics`: lists topics and subscriptions, and replays events."""
 
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -10,9 +9,7 @@ from esb.cli.options import config_option, json_option, table_options
 from esb.cli.output import print_table, print_with_next
 from esb.cli.terminal import print_line
 from esb.errors import counted
-
-if TYPE_CHECKING:
-    from esb.admin.operation.topics import EventsReplayed, TopicList
+lazy from esb.admin.operation.topics import EventsReplayed, TopicList
 
 
 @click.group(invoke_without_command=True, epilog="Example: esb topics")

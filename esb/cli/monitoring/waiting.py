@@ -1,7 +1,6 @@
 """`esb waiting`: lists the backlog, makes it due now, or plans it again."""
 
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -13,10 +12,8 @@ from esb.cli.operate import print_due
 from esb.cli.options import config_option, json_option, table_options
 from esb.cli.output import CommandError, print_table, print_with_next
 from esb.cli.terminal import print_line
-
-if TYPE_CHECKING:
-    from esb.admin.messages.backlog import WaitingList
-    from esb.admin.operation.targets import Retried
+lazy from esb.admin.messages.backlog import WaitingList
+lazy from esb.admin.operation.targets import Retried
 
 
 @click.group(invoke_without_command=True, epilog="Example: esb waiting --target erp")

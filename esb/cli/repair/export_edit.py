@@ -4,7 +4,7 @@ import base64
 import os
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal, TypedDict, get_args
+from typing import Any, Literal, TypedDict, get_args
 
 import click
 import msgspec
@@ -25,12 +25,9 @@ from esb.cli.repair.selection import (
 )
 from esb.cli.terminal import escape_document, print_line, print_text
 from esb.redaction import printable
-
-if TYPE_CHECKING:
-    from esb.admin.held.dead_letter_commands import Edited
-    from esb.admin.held.dead_letter_details import HeldDetails
-    from esb.admin.serializers import BodyJson
-
+lazy from esb.admin.held.dead_letter_commands import Edited
+lazy from esb.admin.held.dead_letter_details import HeldDetails
+lazy from esb.admin.serializers import BodyJson
 
 _NEEDS_PAYLOADS = "this needs the right to see payloads: payloads = true in [user.NAME]"
 Form = Literal["original", "failing", "release"]

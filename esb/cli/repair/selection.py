@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import batched
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -15,12 +15,9 @@ from esb.cli.monitoring.status_problems import STATE_OF_KIND
 from esb.cli.options import combine_options
 from esb.cli.output import CommandError, print_next, print_response
 from esb.cli.terminal import print_line
-
-if TYPE_CHECKING:
-    from esb.admin.held.dead_letter_commands import Discarded, HeldPage
-    from esb.admin.held.dead_letter_details import HeldDetails
-    from esb.admin.serializers import WithLater
-
+lazy from esb.admin.held.dead_letter_commands import Discarded, HeldPage
+lazy from esb.admin.held.dead_letter_details import HeldDetails
+lazy from esb.admin.serializers import WithLater
 
 selection_options = combine_options(
     click.argument("names", metavar="[ID]...", nargs=-1),

@@ -20,6 +20,9 @@ from esb.errors import ConfigError, OptionError, Problem, as_blocking, format_an
 from esb.expressions import Environment
 from esb.message.shapes.json_shapes import json_shape
 from esb.message.shapes.shape import UNKNOWN_SHAPE, Shape
+lazy from esb.config.contracts.json_checker import avro_contract, json_contract, openapi_contract, proto_contract
+lazy from esb.config.contracts.schematron_checker import schematron_contract
+lazy from esb.config.contracts.xsd_checker import wsdl_contract, xsd_contract
 
 _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*@[A-Za-z0-9][A-Za-z0-9._-]*")
 
@@ -105,12 +108,8 @@ class ContractFolder:
         because its library takes megabytes of memory.
         """
         if openapi.split_name(name) is not None:
-            from esb.config.contracts.json_checker import openapi_contract
-
             return openapi_contract(self.folder, name)
         if (parts := split_wsdl_name(name)) is not None:
-            from esb.config.contracts.xsd_checker import wsdl_contract
-
             return wsdl_contract(name, self.folder, *parts)
         policy_file = self.folder / f"{name}.toml"
         if "@" not in name and policy_file.is_file():
@@ -129,26 +128,16 @@ class ContractFolder:
             raise OptionError("", message, "keep one", code="E232")
         match files[0].suffix:
             case ".json":
-                from esb.config.contracts.json_checker import json_contract
-
                 return json_contract(name, files[0])
             case ".xsd":
-                from esb.config.contracts.xsd_checker import xsd_contract
-
                 kept = KEPT_SCHEMAS.get()
                 build = partial(xsd_contract, name, files[0])
                 return kept.load(files[0], build) if kept else build()
             case ".avsc":
-                from esb.config.contracts.json_checker import avro_contract
-
                 return avro_contract(name, files[0])
             case ".proto":
-                from esb.config.contracts.json_checker import proto_contract
-
                 return proto_contract(name, files[0])
             case suffix if suffix in SCHEMATRON_SUFFIXES:
-                from esb.config.contracts.schematron_checker import schematron_contract
-
                 return schematron_contract(name, files[0], str(self._environment.zone))
         fields = read_field_list(files[0], self._environment)
         checker = FieldChecker(fields, self._environment, name)

@@ -6,6 +6,9 @@ from pathlib import Path
 from esb.config.contracts.contract import SCHEMATRON_SUFFIXES
 from esb.config.contracts.schema_files import SchemaFolder
 from esb.message.schemas import SchemaFiles
+lazy from esb.config.contracts.json_checker import json_contract
+lazy from esb.config.contracts.schematron_checker import list_schematron_files
+lazy from esb.config.contracts.xsd_files import XsdFiles, list_wsdl_files
 
 
 def list_included(folder: Path, file: Path) -> Sequence[Path]:
@@ -15,23 +18,15 @@ def list_included(folder: Path, file: Path) -> Sequence[Path]:
     """
     match file.suffix:
         case ".xsd":
-            from esb.config.contracts.xsd_files import XsdFiles
-
             return XsdFiles(file).files[1:]
         case ".wsdl":
-            from esb.config.contracts.xsd_files import list_wsdl_files
-
             return list_wsdl_files(folder, file)[1:]
         case ".json":
-            from esb.config.contracts.json_checker import json_contract
-
             return json_contract(file.stem, file).files[1:]
         case ".avsc" | ".proto":
             reader = SchemaFiles(SchemaFolder(file).find)
             reader.read(file.name, "AVRO" if file.suffix == ".avsc" else "PROTOBUF")
             return reader.files[1:]
         case suffix if suffix in SCHEMATRON_SUFFIXES:
-            from esb.config.contracts.schematron_checker import list_schematron_files
-
             return list_schematron_files(file)[1:]
     return ()

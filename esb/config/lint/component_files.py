@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple, Protocol, runtime_checkable
+from typing import NamedTuple, Protocol, runtime_checkable
 
 from msgspec.structs import replace
 
@@ -13,9 +13,7 @@ from esb.config.specs.components import ComponentSpec, Place, SourceSpec
 from esb.errors import OptionError, Problem
 from esb.plugin.context import Context
 from esb.plugin.sources import AcceptedFormat
-
-if TYPE_CHECKING:
-    from esb.message.xml.xml_order import ElementOrder
+lazy from esb.message.xml.xml_order import ElementOrder
 
 
 @runtime_checkable

@@ -5,6 +5,8 @@ import binascii
 from collections.abc import Mapping
 from typing import Any, Final
 
+lazy import re2
+
 from esb.errors import BudgetExceeded, ExpressionError
 from esb.expressions.library.conversions import to_string
 from esb.expressions.operators import MAX_LENGTH, TypeMismatch, UnreadableValue
@@ -185,8 +187,6 @@ def _measure_pattern(pattern: Any) -> int:
 @sized_cache(1000, max_bytes=64_000_000, measure=_measure_pattern)
 def compile_pattern(text: str) -> Any:
     """Compiles an RE2 pattern. Raises ExpressionError."""
-    import re2  # here, because it takes 3 MB of memory
-
     options = re2.Options()
     options.log_errors = False
     try:

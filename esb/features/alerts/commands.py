@@ -1,7 +1,6 @@
 """`esb alerts`: lists the incidents of `[alert.*]`, and sends a test notification."""
 
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -9,9 +8,7 @@ from esb.cli.client import call_api
 from esb.cli.options import config_option, json_option, table_options
 from esb.cli.output import CommandError, print_next, print_response, print_table
 from esb.cli.terminal import print_line
-
-if TYPE_CHECKING:
-    from esb.features.alerts.endpoints import AlertList, ChannelTested
+lazy from esb.features.alerts.endpoints import AlertList, ChannelTested
 
 
 @click.group(invoke_without_command=True, epilog="Example: esb alerts --all")

@@ -7,20 +7,16 @@ Begin with `gate.py`. `limits.py` decides how many messages may pass, `slots.py`
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
-from typing import TYPE_CHECKING
 
 from esb.hooks import hook
-
-if TYPE_CHECKING:
-    from esb.engine.bus import Bus
+lazy from esb.engine.bus import Bus
+lazy from esb.features.caller_limits.counts import CallerCounts
+lazy from esb.features.caller_limits.gate import guard
 
 
 @hook
 @asynccontextmanager
 async def esb_open(bus: Bus) -> AsyncIterator[None]:
-    from esb.features.caller_limits.counts import CallerCounts
-    from esb.features.caller_limits.gate import guard
-
     counts = bus.parts.add(CallerCounts(bus.store, bus.clock))
     bus.slots.wrap_source.append(partial(guard, bus, bus.services.zone))
     bus.maintenance.add("the counts of callers", counts.save)

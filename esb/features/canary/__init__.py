@@ -6,32 +6,27 @@ makes the tried configuration the running one.
 
 from collections.abc import Sequence
 from functools import partial
-from typing import TYPE_CHECKING
 
 from esb.hooks import hook
-
-if TYPE_CHECKING:
-    from esb.admin.endpoints import Endpoint
-    from esb.admin.monitoring.status_part import StatusPart
-    from esb.engine.bus import Bus
-    from esb.engine.reload import ChangeSteps, PreparedChange
-    from esb.engine.slots import Setup
+lazy from esb.admin.changes.approvals import ChangeState
+lazy from esb.admin.endpoints import Endpoint
+lazy from esb.admin.monitoring.status_part import StatusPart
+lazy from esb.engine.bus import Bus
+lazy from esb.engine.reload import ChangeSteps, PreparedChange
+lazy from esb.engine.slots import Setup
+lazy from esb.features.canary.control import CanaryTrials, change_steps, start_configured
+lazy from esb.features.canary.endpoints import CANARY_ENDPOINTS, list_alarms, read_figures
+lazy from esb.features.canary.promotion import promote_automatically
+lazy from esb.features.canary.slot import CanarySlot
 
 
 @hook
 def esb_slots(setup: Setup) -> None:
-    from esb.features.canary.slot import CanarySlot
-
     setup.slots.planner_choice = setup.parts.add(CanarySlot(setup.running, setup.planners))
 
 
 @hook
 def esb_open(bus: Bus) -> None:
-    from esb.admin.changes.approvals import ChangeState
-    from esb.features.canary.control import CanaryTrials, start_configured
-    from esb.features.canary.promotion import promote_automatically
-    from esb.features.canary.slot import CanarySlot
-
     bus.parts[ChangeState].trials = CanaryTrials(bus)
     bus.maintenance.add("canary results", bus.parts[CanarySlot].update)
     if not bus.is_test:
@@ -42,21 +37,14 @@ def esb_open(bus: Bus) -> None:
 
 @hook
 def esb_change(bus: Bus, change: PreparedChange) -> ChangeSteps:
-    from esb.features.canary.control import change_steps
-
     return change_steps(bus, change)
 
 
 @hook
 def esb_endpoints() -> Sequence[Endpoint]:
-    from esb.features.canary.endpoints import CANARY_ENDPOINTS
-
     return CANARY_ENDPOINTS
 
 
 @hook
 def esb_status() -> StatusPart:
-    from esb.admin.monitoring.status_part import StatusPart
-    from esb.features.canary.endpoints import list_alarms, read_figures
-
     return StatusPart(fields=read_figures, faults=list_alarms)

@@ -1,7 +1,6 @@
 """`esb canary`: tries a configuration on some of the messages before it runs."""
 
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -12,9 +11,7 @@ from esb.cli.options import config_option, json_option
 from esb.cli.output import print_next, print_response, print_with_next
 from esb.cli.terminal import print_line, print_lines
 from esb.errors import counted
-
-if TYPE_CHECKING:
-    from esb.features.canary.endpoints import CanaryState, CanaryStatus, NoCanaryStatus
+lazy from esb.features.canary.endpoints import CanaryState, CanaryStatus, NoCanaryStatus
 
 
 @click.group(epilog="Example: esb canary status")

@@ -7,48 +7,51 @@ keys, which remain from a time with one.
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
+lazy import sqlite3
+lazy from contextlib import AbstractAsyncContextManager
 
 from msgspec.structs import replace
 
 from esb.hooks import hook
-
-if TYPE_CHECKING:
-    import sqlite3
-    from contextlib import AbstractAsyncContextManager
-
-    from esb.admin.endpoints import Endpoint
-    from esb.admin.monitoring.status_part import StatusPart
-    from esb.cli.cli_part import CliPart, DoctorChecks
-    from esb.config.model import Config
-    from esb.config.specs.targets import TargetSpec
-    from esb.engine.bus import Bus
-    from esb.engine.cluster import Cluster, ClusterContext
-    from esb.engine.delivery.lane_context import LaneSource
-    from esb.engine.delivery.sender import Sender
-    from esb.engine.register.matching import Register
-    from esb.engine.reload import ChangeSteps, PreparedChange
-    from esb.engine.slots import Setup
+lazy from esb.admin.endpoints import Endpoint
+lazy from esb.admin.monitoring.status_part import StatusPart
+lazy from esb.cli.cli_part import CliPart, DoctorChecks
+lazy from esb.config.model import Config
+lazy from esb.config.specs.targets import TargetSpec
+lazy from esb.engine.bus import Bus
+lazy from esb.engine.cluster import Cluster, ClusterContext
+lazy from esb.engine.delivery.lane_context import LaneSource
+lazy from esb.engine.delivery.sender import Sender
+lazy from esb.engine.register.matching import Register
+lazy from esb.engine.reload import ChangeSteps, PreparedChange
+lazy from esb.engine.slots import Setup
+lazy from esb.engine.store.staged.key_owners import is_owner_target
+lazy from esb.features.cluster.change_endpoints import CHANGE_ENDPOINTS
+lazy from esb.features.cluster.doctor import CHECKS
+lazy from esb.features.cluster.endpoints import NODE_ENDPOINTS
+lazy from esb.features.cluster.inbox.inboxes import open_inboxes
+lazy from esb.features.cluster.nodes.group_node import GroupNode, join_group
+lazy from esb.features.cluster.nodes.key_routing import KeyOwnerSender
+lazy from esb.features.cluster.nodes.member_list import read_other_nodes
+lazy from esb.features.cluster.nodes.shared_register import read_before_start
+lazy from esb.features.cluster.owner_targets import add_owner_targets
+lazy from esb.features.cluster.readiness import list_group_components
+lazy from esb.features.cluster.status import dead_node_problems, list_inboxes, list_losses, list_problems, read_fields
+lazy from esb.features.cluster.store.deposits import describe_unstored
 
 
 @hook
 def esb_register(config: Config) -> Awaitable[Register] | None:
     if config.bus.broker == "embedded":
         return None
-    from esb.features.cluster.nodes.shared_register import read_before_start
-
     return read_before_start(config)
 
 
 @hook
 def esb_slots(setup: Setup) -> None:
-    from esb.features.cluster.owner_targets import add_owner_targets
-
     setup.slots.add_targets = partial(add_owner_targets, has_deliveries=setup.store.backlog.has_waiting)
     setup.slots.join_cluster.append(partial(_add_owner_sender, setup))
     if setup.running.config.bus.broker != "embedded":
-        from esb.features.cluster.nodes.group_node import join_group
-
         setup.slots.join_cluster.append(partial(join_group, setup))
 
 
@@ -56,8 +59,6 @@ def esb_slots(setup: Setup) -> None:
 def esb_open(bus: Bus) -> AbstractAsyncContextManager[None] | None:
     if not bus.cluster.node.is_clustered:
         return None
-    from esb.features.cluster.inbox.inboxes import open_inboxes
-
     return open_inboxes(bus)
 
 
@@ -65,26 +66,16 @@ def esb_open(bus: Bus) -> AbstractAsyncContextManager[None] | None:
 def esb_change(bus: Bus, change: PreparedChange) -> ChangeSteps | None:
     if not bus.cluster.node.is_clustered:
         return None
-    from esb.engine.reload import ChangeSteps
-    from esb.features.cluster.nodes.group_node import GroupNode
-
     return ChangeSteps(after_swap=partial(bus.parts[GroupNode].apply_config, change.config))
 
 
 @hook
 def esb_endpoints() -> Sequence[Endpoint]:
-    from esb.features.cluster.change_endpoints import CHANGE_ENDPOINTS
-    from esb.features.cluster.endpoints import NODE_ENDPOINTS
-
     return (*NODE_ENDPOINTS, *CHANGE_ENDPOINTS)
 
 
 @hook
 def esb_status() -> StatusPart:
-    from esb.admin.monitoring.status_part import StatusPart
-    from esb.features.cluster.readiness import list_group_components
-    from esb.features.cluster.status import dead_node_problems, list_inboxes, list_losses, list_problems, read_fields
-
     return StatusPart(
         fields=read_fields,
         group_components=list_group_components,
@@ -97,15 +88,11 @@ def esb_status() -> StatusPart:
 
 @hook
 def esb_unstored() -> Callable[[sqlite3.Connection, str], str]:
-    from esb.features.cluster.store.deposits import describe_unstored
-
     return describe_unstored
 
 
 @hook
 def esb_cli() -> CliPart:
-    from esb.cli.cli_part import CliPart
-
     return CliPart(doctor=_load_checks, other_nodes=_read_other_nodes)
 
 
@@ -113,25 +100,18 @@ def _add_owner_sender(setup: Setup, cluster: Cluster, context: ClusterContext) -
     """Returns `cluster` with a sender for the internal targets that forward a message to the node which owns its
     aggregation key.
     """
-    from esb.engine.store.staged.key_owners import is_owner_target
 
     def make_sender(spec: TargetSpec, source: LaneSource) -> Sender | None:
         if not is_owner_target(spec.name):
             return None
-        from esb.features.cluster.nodes.key_routing import KeyOwnerSender
-
         return KeyOwnerSender(setup.store, setup.planners.current, context.staged, source.owns_key)
 
     return replace(cluster, key_owner_sender=make_sender)
 
 
 def _load_checks() -> DoctorChecks:
-    from esb.features.cluster.doctor import CHECKS
-
     return CHECKS
 
 
 def _read_other_nodes(data: Path) -> list[str]:
-    from esb.features.cluster.nodes.member_list import read_other_nodes
-
     return read_other_nodes(data)

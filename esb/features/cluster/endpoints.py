@@ -1,7 +1,7 @@
 """Endpoints that list the nodes of a group with their states, remove a node, and reclaim deliveries."""
 
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
@@ -16,10 +16,10 @@ from esb.config.toml.diagnostics import suggest_word
 from esb.engine.ingress.source_runner import sources_of
 from esb.errors import with_hint
 from esb.features.cluster.status import find_membership, find_node, list_homes
-
-if TYPE_CHECKING:
-    from esb.features.cluster.nodes.member_list import GroupMember
-    from esb.features.cluster.nodes.membership import Membership
+lazy from esb.features.cluster.losses import describe_loss
+lazy from esb.features.cluster.nodes.member_list import GroupMember
+lazy from esb.features.cluster.nodes.membership import Membership
+lazy from esb.features.cluster.rabbitmq.interfaces import MarkUnavailable
 
 _BROKER_AWAY = "unknown: the broker is not available"
 _NOT_CONNECTED_YET = "not known yet: the broker was not available, or this node has just started"
@@ -118,9 +118,6 @@ def _continuing_sources(control: ControlBus) -> dict[str, bool]:
 
 
 async def _read_loss(control: ControlBus, member: GroupMember) -> LossJson:
-    from esb.features.cluster.losses import describe_loss
-    from esb.features.cluster.rabbitmq.interfaces import MarkUnavailable
-
     node = find_node(control.bus)
     mark = None
     if node is not None and node.broker.connected:

@@ -3,7 +3,6 @@
 import asyncio
 import sqlite3
 from collections import Counter
-from typing import TYPE_CHECKING
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.serializers import HomeJson, InboxJson, LossJson, ProblemJson, format_time
@@ -13,19 +12,17 @@ from esb.engine.store.notice_table import read_summary_mark
 from esb.errors import counted
 from esb.features.cluster.store import deposits
 from esb.message.part_names import Names
-
-if TYPE_CHECKING:
-    from esb.admin.monitoring.bus_status import NodeStatus
-    from esb.features.cluster.nodes.group_node import GroupNode
-    from esb.features.cluster.nodes.membership import Membership
+lazy from esb.admin.monitoring.bus_status import NodeStatus
+lazy from esb.features.cluster.inbox.inboxes import Inboxes
+lazy from esb.features.cluster.losses import read_losses
+lazy from esb.features.cluster.nodes.group_node import GroupNode
+lazy from esb.features.cluster.nodes.membership import Membership
 
 
 def find_membership(bus: Bus | None) -> Membership | None:
     """The other workers or nodes; None for a bus that runs alone or is stopped."""
     if bus is None or not bus.cluster.membership.is_clustered:
         return None
-    from esb.features.cluster.nodes.membership import Membership
-
     return bus.parts[Membership]
 
 
@@ -33,8 +30,6 @@ def find_node(bus: Bus | None) -> GroupNode | None:
     """This node; None for a bus that has no broker or is stopped."""
     if bus is None or not bus.cluster.node.is_clustered:
         return None
-    from esb.features.cluster.nodes.group_node import GroupNode
-
     return bus.parts[GroupNode]
 
 
@@ -55,8 +50,6 @@ async def list_homes(bus: Bus | None, *, only_down: bool = False) -> list[HomeJs
     node = find_node(bus)
     if bus is None or node is None:
         return []
-    from esb.features.cluster.inbox.inboxes import Inboxes
-
     found: list[HomeJson] = []
     for routes in sorted(sorted(group.routes) for group in set(node.homes.groups.values())):
         home = node.homes.home_of(routes[0]) or ""
@@ -77,8 +70,6 @@ async def list_problems(control: ControlBus) -> list[ProblemJson]:
     lost = await control.query(_list_lost_deposits, control.node_name(""), control.names)
     if control.bus is None or find_node(control.bus) is None:
         return lost
-    from esb.features.cluster.inbox.inboxes import Inboxes
-
     return [
         *lost,
         *await mark_problems(control),
@@ -124,8 +115,6 @@ async def count_unstored(control: ControlBus) -> dict[str, int]:
     if control.bus is None or find_node(control.bus) is None:
         waiting = await control.query(deposits.read_waiting)
         return Counter(deposit.inbox for deposit in waiting.values())
-    from esb.features.cluster.inbox.inboxes import Inboxes
-
     return await control.bus.parts[Inboxes].count_unstored()
 
 
@@ -142,8 +131,6 @@ async def list_inboxes(control: ControlBus) -> list[InboxJson]:
 
 async def _list_absent_homes(bus: Bus, names: Names) -> list[ProblemJson]:
     """Returns a problem for each home that is down. The home of callers' keys counts once a caller has sent a key."""
-    from esb.features.cluster.inbox.inboxes import Inboxes
-
     node = find_node(bus)
     assert node is not None
     problems = []
@@ -186,8 +173,6 @@ async def mark_problems(control: ControlBus) -> list[ProblemJson]:
 
 async def list_losses(control: ControlBus) -> list[LossJson]:
     """Lists what was lost with the store of each node that was removed from the group."""
-    from esb.features.cluster.losses import read_losses
-
     return await control.query(read_losses)
 
 

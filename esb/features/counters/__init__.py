@@ -5,34 +5,31 @@ Begin with `requests.py`, which has everything that other workers and nodes ask 
 
 from collections.abc import Sequence
 from functools import partial
-from typing import TYPE_CHECKING
 
 from esb.hooks import hook
-
-if TYPE_CHECKING:
-    from esb.admin.endpoints import Endpoint
-    from esb.admin.monitoring.status_part import StatusPart
-    from esb.engine.bus import Bus
-    from esb.engine.slots import Setup
-    from esb.features.counters.owner import CounterOwner
+lazy from esb.admin.endpoints import Endpoint
+lazy from esb.admin.monitoring.status_part import StatusPart
+lazy from esb.engine.bus import Bus
+lazy from esb.engine.slots import Setup
+lazy from esb.features.counters import awaited, numbers
+lazy from esb.features.counters.acknowledgements import ACKNOWLEDGEMENT_ENDPOINTS
+lazy from esb.features.counters.endpoints import COUNTER_ENDPOINTS, list_problems
+lazy from esb.features.counters.node_owner import join_nodes
+lazy from esb.features.counters.numbering import Numberer
+lazy from esb.features.counters.owner import CounterCall, CounterClient, CounterOwner, LocalOwner, WorkerOwner
+lazy from esb.features.workers.worker_group import WorkerGroup
 
 NEEDS = ("workers", "cluster")
 
 
 @hook
 def esb_slots(setup: Setup) -> None:
-    from esb.features.counters import awaited, numbers
-    from esb.features.counters.numbering import Numberer
-    from esb.features.counters.owner import CounterClient
-
     setup.slots.wrap_sender = partial(Numberer, ask=lambda request: setup.parts[CounterClient].ask(request))
     setup.slots.prune += [numbers.delete_expired, awaited.delete_expired]
 
 
 @hook
 def esb_open(bus: Bus) -> None:
-    from esb.features.counters.owner import CounterClient
-
     client = bus.parts.add(CounterClient(_choose_owner(bus), bus.store, bus.services.health))
     bus.services.counters = client
     bus.background |= {"counters": client.run, "owner of the counters": client.owner.run}
@@ -40,17 +37,11 @@ def esb_open(bus: Bus) -> None:
 
 @hook
 def esb_endpoints() -> Sequence[Endpoint]:
-    from esb.features.counters.acknowledgements import ACKNOWLEDGEMENT_ENDPOINTS
-    from esb.features.counters.endpoints import COUNTER_ENDPOINTS
-
     return (*COUNTER_ENDPOINTS, *ACKNOWLEDGEMENT_ENDPOINTS)
 
 
 @hook
 def esb_status() -> StatusPart:
-    from esb.admin.monitoring.status_part import StatusPart
-    from esb.features.counters.endpoints import list_problems
-
     return StatusPart(problems=list_problems)
 
 
@@ -58,18 +49,12 @@ def _choose_owner(bus: Bus) -> CounterOwner:
     """Returns this process's connection to the store that owns the counters. From now on this process also answers the
     requests of the others.
     """
-    from esb.features.counters.owner import CounterCall, LocalOwner, WorkerOwner
-
     local = LocalOwner(bus.store)
     cluster = bus.cluster
     if cluster.node.is_clustered:
-        from esb.features.counters.node_owner import join_nodes
-
         return join_nodes(bus)
     if cluster.workers.own_folder is None:
         return local
-    from esb.features.workers.worker_group import WorkerGroup
-
     assert isinstance(cluster.workers, WorkerGroup)
     cluster.workers.add_handler(CounterCall, lambda call: local.request(call.request))
     return WorkerOwner(bus.store, cluster.workers)

@@ -3,7 +3,6 @@ acknowledged."""
 
 import os
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -11,12 +10,9 @@ from esb.cli.client import call_api
 from esb.cli.options import config_option, json_option, table_options
 from esb.cli.output import CommandError, print_response, print_table, print_with_next
 from esb.cli.terminal import print_line
-
-if TYPE_CHECKING:
-    from esb.admin.serializers import CounterList
-    from esb.features.counters.acknowledgements import AcksClosed, AwaitedJson, AwaitedList
-    from esb.features.counters.endpoints import CountersConfirmed, CounterSet
-
+lazy from esb.admin.serializers import CounterList
+lazy from esb.features.counters.acknowledgements import AcksClosed, AwaitedJson, AwaitedList
+lazy from esb.features.counters.endpoints import CountersConfirmed, CounterSet
 
 MAX_CONFIRMED = 10_000
 """The longest list that the admin API returns."""

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import Final, Protocol
 from uuid import uuid4
 
 from msgspec import Struct
@@ -35,9 +35,7 @@ from esb.features.counters.requests import (
 from esb.message.message import Delivery
 from esb.plugin.declarations.numbering import Acknowledgement, Awaited
 from esb.plugin.targets import NotAttempted
-
-if TYPE_CHECKING:
-    from esb.features.workers.worker_group import WorkerGroup
+lazy from esb.features.workers.worker_group import WorkerGroup
 
 REQUEST_TIMEOUT_S: Final = 10.0
 CHECK_INTERVAL_S: Final = 2.0

@@ -6,16 +6,20 @@ contain, and `deployments.py` notices a deployment that overwrites applied draft
 
 from collections.abc import Sequence
 from functools import partial
-from typing import TYPE_CHECKING
 
 from esb.hooks import hook
-
-if TYPE_CHECKING:
-    from esb.admin.endpoints import Endpoint
-    from esb.admin.monitoring.status_part import StatusPart
-    from esb.config.model import Config
-    from esb.engine.bus import Bus
-    from esb.features.page.page_part import PagePart
+lazy from esb.admin.control_bus import create_control_bus
+lazy from esb.admin.endpoints import Endpoint
+lazy from esb.admin.monitoring.status_part import StatusPart
+lazy from esb.config.model import Config
+lazy from esb.engine.bus import Bus
+lazy from esb.features.drafts.applied_edits import describe_taken_back
+lazy from esb.features.drafts.deployments import DeploymentWatch, list_problems, notice_deployment
+lazy from esb.features.drafts.endpoints import DRAFT_ENDPOINTS
+lazy from esb.features.drafts.pages import PAGE_PART
+lazy from esb.features.drafts.startup import close_interrupted, import_drafts
+lazy from esb.features.drafts.waiting import list_waiting
+lazy from esb.features.page.page_part import PagePart
 
 NEEDS = ("page",)
 
@@ -23,10 +27,6 @@ NEEDS = ("page",)
 @hook
 def esb_open(bus: Bus) -> None:
     if not bus.is_test:
-        from esb.admin.control_bus import create_control_bus
-        from esb.features.drafts.deployments import DeploymentWatch, notice_deployment
-        from esb.features.drafts.startup import close_interrupted, import_drafts
-
         bus.on_start += [partial(import_drafts, bus), partial(close_interrupted, create_control_bus(bus))]
         watch = bus.parts.add(DeploymentWatch(create_control_bus(bus)))
         bus.on_start.append(partial(notice_deployment, bus))
@@ -35,29 +35,19 @@ def esb_open(bus: Bus) -> None:
 
 @hook
 def esb_plan(before: Config, after: Config) -> Sequence[str]:
-    from esb.features.drafts.applied_edits import describe_taken_back
-
     return describe_taken_back(before, after)
 
 
 @hook
 def esb_endpoints() -> Sequence[Endpoint]:
-    from esb.features.drafts.endpoints import DRAFT_ENDPOINTS
-
     return DRAFT_ENDPOINTS
 
 
 @hook
 def esb_pages() -> PagePart:
-    from esb.features.drafts.pages import PAGE_PART
-
     return PAGE_PART
 
 
 @hook
 def esb_status() -> StatusPart:
-    from esb.admin.monitoring.status_part import StatusPart
-    from esb.features.drafts.deployments import list_problems
-    from esb.features.drafts.waiting import list_waiting
-
     return StatusPart(drafts=list_waiting, problems=list_problems)

@@ -5,13 +5,12 @@ what is left. The engine itself keeps held messages and sends no erased delivery
 """
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from esb.hooks import hook
-
-if TYPE_CHECKING:
-    from esb.admin.endpoints import Endpoint
-    from esb.engine.bus import Bus
+lazy from esb.admin.endpoints import Endpoint
+lazy from esb.engine.bus import Bus
+lazy from esb.features.erasure.endpoints import ENDPOINTS
+lazy from esb.features.erasure.erasures import Erasures, HoldComparison, RunningParts
 
 NEEDS = ("caller_limits", "cluster", "drafts", "replay")
 
@@ -21,8 +20,6 @@ def esb_open(bus: Bus) -> None:
     """Adds three maintenance jobs: list the messages under legal holds, compare the holds of nodes, finish erasures.
     Pruning keeps all that a hold may cover, until the first job has listed its messages.
     """
-    from esb.features.erasure.erasures import Erasures, HoldComparison, RunningParts
-
     erasures = bus.parts.add(Erasures(bus.store, RunningParts(bus.outbound, bus.staged, bus.responder)))
     comparison = HoldComparison(bus.store, bus.cluster.membership)
 
@@ -34,6 +31,4 @@ def esb_open(bus: Bus) -> None:
 @hook
 def esb_endpoints() -> Sequence[Endpoint]:
     """Serves `/subject/...`."""
-    from esb.features.erasure.endpoints import ENDPOINTS
-
     return ENDPOINTS

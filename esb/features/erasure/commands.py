@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 from uuid import uuid4
 
 import click
@@ -14,12 +14,10 @@ from esb.cli.options import config_option, json_option, table_options, unmask_op
 from esb.cli.output import CommandError, print_response, print_table
 from esb.cli.terminal import print_json, print_line, print_lines
 from esb.errors import counted
-
-if TYPE_CHECKING:
-    from esb.features.erasure.erasing import ErasureReceipt, Exported, Found, Place, SavedKeys
-    from esb.features.erasure.holding import Holds, Placed, Released
-    from esb.features.erasure.proof import Proof, Remainder
-
+lazy from esb.admin.access.refusal_journal import REQUEST_REFUSED
+lazy from esb.features.erasure.erasing import ErasureReceipt, Exported, Found, Place, SavedKeys
+lazy from esb.features.erasure.holding import Holds, Placed, Released
+lazy from esb.features.erasure.proof import Proof, Remainder
 
 MAX_ROUNDS: Final = 20
 """Searches in which each store follows the links of the others."""
@@ -162,8 +160,6 @@ def erase(
         raise CommandError("nothing was erased: --accept needs a --reason", 2)
     found = _find(file, subject, also)
     if found["holds"]:
-        from esb.admin.access.refusal_journal import REQUEST_REFUSED
-
         reason = f"the subject is under the legal hold {', '.join(found['holds'])}"
         record_command(load_reachable_config(file)[0], REQUEST_REFUSED, "esb subject erase", reason)
         raise CommandError(f"C810 nothing is erased: {reason}", 1)

@@ -4,16 +4,12 @@
 """
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from esb.hooks import hook
-
-if TYPE_CHECKING:
-    from esb.admin.endpoints import Endpoint
+lazy from esb.admin.endpoints import Endpoint
+lazy from esb.features.evidence.endpoints import EVIDENCE_ENDPOINTS
 
 
 @hook
 def esb_endpoints() -> Sequence[Endpoint]:
-    from esb.features.evidence.endpoints import EVIDENCE_ENDPOINTS
-
     return EVIDENCE_ENDPOINTS

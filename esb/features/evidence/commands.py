@@ -4,17 +4,14 @@ import gzip
 import re
 from base64 import b64decode
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
 from esb.cli.client import call_api
 from esb.cli.options import config_option, unmask_option
 from esb.cli.terminal import print_line
-
-if TYPE_CHECKING:
-    from esb.admin.messages.message_trace import Trace
-    from esb.features.evidence.endpoints import EvidenceFile, EvidenceFiles
+lazy from esb.admin.messages.message_trace import Trace
+lazy from esb.features.evidence.endpoints import EvidenceFile, EvidenceFiles
 
 
 @click.command(epilog="Example: esb evidence invoice=4711 proof")

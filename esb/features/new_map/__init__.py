@@ -5,26 +5,20 @@ Begin with `suggestion.py`. `scopes.py` lists the values of the source, `terms.p
 """
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
+
+lazy import click
 
 from esb.hooks import hook
-
-if TYPE_CHECKING:
-    import click
-
-    from esb.cli.cli_part import CliPart
+lazy from esb.cli.cli_part import CliPart
+lazy from esb.features.new_map.commands import new_map
 
 
 @hook
 def esb_cli() -> CliPart:
-    from esb.cli.cli_part import CliPart
-
     return CliPart(verbs=_list_verbs)
 
 
 def _list_verbs(group: str) -> Sequence[click.Command]:
     if group != "new":
         return ()
-    from esb.features.new_map.commands import new_map
-
     return (new_map,)

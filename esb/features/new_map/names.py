@@ -6,6 +6,9 @@ from functools import lru_cache
 from itertools import pairwise
 from typing import Any, Final
 
+lazy from hl7apy.v2_5_1.fields import FIELDS
+lazy from hl7apy.v2_5_1.segments import SEGMENTS
+
 _SYNONYMS: Final = (
     "quantity qty quant menge count cnt units pieces pcs anzahl stk",
     "price preis vprei rate cost each",
@@ -137,8 +140,6 @@ def is_in_line(path: Sequence[str]) -> bool:
 
 def can_repeat_in_hl7(segment: str, field: str) -> bool:
     """Whether HL7 2.5.1 lets a field of a segment repeat."""
-    from hl7apy.v2_5_1.segments import SEGMENTS
-
     fields: Any = SEGMENTS.get(segment, ("", ()))[1]
     return any(one[0] == f"{segment}_{field}" and one[2][1] not in (0, 1) for one in fields)
 
@@ -146,8 +147,6 @@ def can_repeat_in_hl7(segment: str, field: str) -> bool:
 @lru_cache(5000)
 def _hl7_names(keys: tuple[str, ...]) -> list[str]:
     """Returns the segment of a numbered HL7 path, and the names that HL7 2.5.1 has for its field and component."""
-    from hl7apy.v2_5_1.fields import FIELDS
-
     start = max((at for at, key in enumerate(keys) if not key.isdigit()), default=0)
     path = keys[start:]
     field: Any = FIELDS.get("_".join(path[:2]))

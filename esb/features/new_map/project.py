@@ -4,15 +4,13 @@ from codecs import BOM_UTF8
 from collections.abc import Callable, Iterator
 from itertools import chain, count, zip_longest
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from esb.config.model import Config
 from esb.config.toml.writer import format_value
 from esb.testing.config_tests.wanted_files import name_wanted_file
-
-if TYPE_CHECKING:
-    from esb.features.new_map.schema_route import Given
-    from esb.features.new_map.suggestion import Suggestion
+lazy from esb.features.new_map.schema_route import Given
+lazy from esb.features.new_map.suggestion import Suggestion
 
 NEW_PROJECT: Final = """\
 # The routes of this bus. Edit them, then `esb check`, `esb test`, `esb apply`. Every key: esb docs configuration.

@@ -7,18 +7,17 @@ Other features add their pages as a `PagePart`.
 """
 
 from pathlib import Path
-from typing import TYPE_CHECKING
+
+lazy from aiohttp import web
 
 from esb.hooks import hook
-
-if TYPE_CHECKING:
-    from aiohttp import web
-
-    from esb.admin.api.http_api import Site
-    from esb.admin.monitoring.bus_status import BusStatus
-    from esb.cli.cli_part import CliPart
-    from esb.config.model import Config
-    from esb.features.page.page_part import PagePart
+lazy from esb.admin.api.http_api import Site
+lazy from esb.admin.monitoring.bus_status import BusStatus
+lazy from esb.cli.cli_part import CliPart
+lazy from esb.config.model import Config
+lazy from esb.features.page.commands import announce_page, render_status_file
+lazy from esb.features.page.page_part import PagePart
+lazy from esb.features.page.site import MENU, PAGES, add_pages
 
 NEEDS = ("counters",)
 
@@ -26,35 +25,24 @@ NEEDS = ("counters",)
 @hook
 def esb_serve(app: web.Application, site: Site) -> None:
     """Adds the web pages to the server at the admin address."""
-    from esb.features.page.site import add_pages
-
     add_pages(app, site)
 
 
 @hook
 def esb_pages() -> PagePart:
     """Returns the pages and menu entries of the core."""
-    from esb.features.page.page_part import PagePart
-    from esb.features.page.site import MENU, PAGES
-
     return PagePart(pages=PAGES, menu=MENU)
 
 
 @hook
 def esb_cli() -> CliPart:
     """Lets `esb run` announce the page, and `esb status` write the overview as HTML."""
-    from esb.cli.cli_part import CliPart
-
     return CliPart(announce=_announce, render_status=_render_status)
 
 
 async def _announce(config: Config) -> None:
-    from esb.features.page.commands import announce_page
-
     await announce_page(config)
 
 
 def _render_status(file: Path | None, status: BusStatus) -> str:
-    from esb.features.page.commands import render_status_file
-
     return render_status_file(file, status)

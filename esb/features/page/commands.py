@@ -6,9 +6,11 @@ import os
 import time
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, TypedDict, cast
+from typing import TypedDict, cast
 
 import click
+lazy from rich.console import Console
+lazy from rich.live import Live
 
 from esb.admin.api.addresses import LINK_PATH, page_address
 from esb.admin.plain_values import to_plain
@@ -23,16 +25,16 @@ from esb.cli.terminal import current_user, print_line
 from esb.config.file_paths import LOCAL_ADMIN
 from esb.features.page.figures import Overview, build_overview, has_held
 from esb.features.page.rendering import read_static_files, render
+lazy from esb.admin.held.dead_letter_commands import HeldList
+lazy from esb.admin.monitoring.bus_status import BusStatus
+lazy from esb.admin.monitoring.status import Accounting
+lazy from esb.admin.monitoring.traffic import Traffic
+lazy from esb.config.model import Config
+lazy from esb.features.page.top_view import draw_overview
 
 PIPE_COLUMNS = 200
 """The width of the output where it is no terminal."""
 
-if TYPE_CHECKING:
-    from esb.admin.held.dead_letter_commands import HeldList
-    from esb.admin.monitoring.bus_status import BusStatus
-    from esb.admin.monitoring.status import Accounting
-    from esb.admin.monitoring.traffic import Traffic
-    from esb.config.model import Config
 
 log = logging.getLogger("esb")
 
@@ -52,11 +54,6 @@ class PageLink(TypedDict):
 @config_option
 def top(every: float, once: bool, file: Path | None) -> None:
     """Show problems, routes and targets with their rates, until Ctrl-C. Rows with problems come first."""
-    from rich.console import Console
-    from rich.live import Live
-
-    from esb.features.page.top_view import draw_overview
-
     config, _ = find_bus(file)
     console = Console()
     overview = _read_overview(config)

@@ -3,20 +3,17 @@
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
-from typing import TYPE_CHECKING, Final, cast
+from typing import Final, cast
 
 from msgspec import Struct
 
 from esb.admin.monitoring.incidents import SEVERITIES
 from esb.admin.monitoring.traffic_meter import HISTORY_MINUTES
 from esb.features.page.problems import PageProblem, list_notes, list_problems
-
-if TYPE_CHECKING:
-    from esb.admin.monitoring.bus_status import BusStatus
-    from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
-    from esb.admin.monitoring.traffic import NamedRates, RatesJson, Traffic
-    from esb.admin.serializers import GroupJson
-
+lazy from esb.admin.monitoring.bus_status import BusStatus
+lazy from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
+lazy from esb.admin.monitoring.traffic import NamedRates, RatesJson, Traffic
+lazy from esb.admin.serializers import GroupJson
 
 _OF_TARGET: Final = {"failing": "target fails", "paused": "target paused", "attention": "attention"}
 

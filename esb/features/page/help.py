@@ -9,9 +9,11 @@ from collections.abc import Mapping, Sequence
 from functools import cache, lru_cache
 from itertools import count, pairwise
 from pathlib import Path, PurePosixPath
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from aiohttp import web
+lazy from markdown_it import MarkdownIt
+lazy from markdown_it.token import Token
 
 from esb.admin.request_parsing import BadRequest, NotFound
 from esb.config.tools.error_pages import MANUAL
@@ -19,9 +21,6 @@ from esb.features.page.page_request import PageRequest
 from esb.manual.index import build_index
 from esb.manual.search import RANKING, search_manual
 from esb.manual.sections import CONDITION, INDEX, ManualSection, next_anchor, split_sections
-
-if TYPE_CHECKING:
-    from markdown_it.token import Token
 
 _COMMENT: Final = re.compile(r"\A<!--.*-->\n")
 _ESCAPED_ANCHOR: Final = re.compile(r"&lt;a id=&quot;([\w.-]+)&quot;&gt;&lt;/a&gt;")
@@ -51,8 +50,6 @@ def read_sections(name: str) -> Sequence[ManualSection]:
 @lru_cache(16)
 def render_page(name: str) -> str:
     """Renders a page of the manual from Markdown to HTML. HTML in its source stays text, except for anchors."""
-    from markdown_it import MarkdownIt
-
     parser = MarkdownIt("commonmark", {"html": False}).enable("table")
     tokens = parser.parse(_COMMENT.sub("", CONDITION.sub("", list_files()[name].read_text("utf-8"))))
     seen = Counter[str]()

@@ -4,18 +4,15 @@ Its folders `templates/` and `static/` are found by their names."""
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import cache
-from typing import TYPE_CHECKING, Literal, get_args
+from typing import Literal, get_args
 
 from aiohttp import web
 from msgspec import Struct
 
 from esb.features.page.page_request import MenuEntry, MenuGroup, PageRequest, RenderedSection
 from esb.hooks import call_hook, hook_spec
-
-if TYPE_CHECKING:
-    from esb.admin.messages.message_view import MessageDetails
-    from esb.admin.serializers import GroupJson
-
+lazy from esb.admin.messages.message_view import MessageDetails
+lazy from esb.admin.serializers import GroupJson
 
 View = Callable[[PageRequest], Awaitable[web.Response]]
 

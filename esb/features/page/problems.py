@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -12,12 +12,9 @@ from esb.features.page.formats import format_count
 from esb.features.page.remedies import Remedy, list_remedies
 from esb.features.page.rendering import command, url
 from esb.groups import group_pairs
-
-if TYPE_CHECKING:
-    from esb.admin.monitoring.bus_status import BusStatus
-    from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
-    from esb.admin.serializers import GroupJson, NamedTime
-
+lazy from esb.admin.monitoring.bus_status import BusStatus
+lazy from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
+lazy from esb.admin.serializers import GroupJson, NamedTime
 
 _HELD_ADVICE: Final = "Correct the cause and try again, or discard {them}. Nothing is sent until you decide."
 _RETRY_ADVICE: Final = "Check the target. Its deliveries are retried, and go out when it works again."

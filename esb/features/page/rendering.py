@@ -8,8 +8,11 @@ from collections.abc import Mapping
 from datetime import tzinfo
 from functools import cache, lru_cache
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 from urllib.parse import quote, urlencode
+
+lazy import jinja2
+lazy from jinja2.runtime import Context
 
 from esb.admin.held.body_editing import readable_text
 from esb.errors import capitalize
@@ -17,10 +20,6 @@ from esb.features.page import formats
 from esb.features.page.states import show_state
 from esb.hooks import list_features
 from esb.redaction import printable
-
-if TYPE_CHECKING:
-    import jinja2
-    from jinja2.runtime import Context
 
 STATIC_PATH: Final = "/static/"
 
@@ -75,8 +74,6 @@ def _moment(context: Context, moment: formats.Moment) -> str:
 
 @cache
 def _environment() -> jinja2.Environment:
-    import jinja2  # with the first page: most buses never show one
-
     loaders = {feature: jinja2.FileSystemLoader(folder) for feature, folder in _find_folders("templates").items()}
     environment = jinja2.Environment(
         loader=jinja2.ChoiceLoader([loaders["page"], jinja2.PrefixLoader(loaders)]),

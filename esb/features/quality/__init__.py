@@ -6,22 +6,21 @@
 
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING
 
 from esb.hooks import hook
-
-if TYPE_CHECKING:
-    from esb.admin.endpoints import Endpoint
-    from esb.admin.monitoring.status_part import StatusPart
-    from esb.engine.bus import Bus
-    from esb.engine.slots import Setup
+lazy from esb.admin.endpoints import Endpoint
+lazy from esb.admin.monitoring.status_part import StatusPart
+lazy from esb.engine.bus import Bus
+lazy from esb.engine.slots import Setup
+lazy from esb.features.quality.counters import QualityCounters
+lazy from esb.features.quality.drift_detector import DriftDetector
+lazy from esb.features.quality.endpoints import ENDPOINTS, drift_information, drift_problems
+lazy from esb.features.quality.sender_digests import SenderDigests
 
 
 @hook
 def esb_slots(setup: Setup) -> None:
     """Counts duplicates and refusals on the way of a message: they leave no row in the store."""
-    from esb.features.quality.counters import QualityCounters
-
     counters = setup.parts.add(QualityCounters(setup.slots.counters, setup.store))
     setup.slots.counters = counters
     setup.slots.source_counters = counters.for_source
@@ -31,10 +30,6 @@ def esb_slots(setup: Setup) -> None:
 @asynccontextmanager
 async def esb_open(bus: Bus) -> AsyncIterator[None]:
     """Adds three periodic jobs, and saves the last counts when the bus stops."""
-    from esb.features.quality.counters import QualityCounters
-    from esb.features.quality.drift_detector import DriftDetector
-    from esb.features.quality.sender_digests import SenderDigests
-
     counters = bus.parts[QualityCounters]
     digests = bus.parts.add(SenderDigests(bus.store, bus.clock, bus.inbound.acceptor_for_bus))
     drift = bus.parts.add(DriftDetector(bus.staged.context, bus.planners.current, lambda: bus.config))
@@ -51,15 +46,10 @@ async def esb_open(bus: Bus) -> AsyncIterator[None]:
 @hook
 def esb_endpoints() -> Sequence[Endpoint]:
     """Serves `/quality` and `/quality/agree`."""
-    from esb.features.quality.endpoints import ENDPOINTS
-
     return ENDPOINTS
 
 
 @hook
 def esb_status() -> StatusPart:
     """Shows a route whose messages have changed."""
-    from esb.admin.monitoring.status_part import StatusPart
-    from esb.features.quality.endpoints import drift_information, drift_problems
-
     return StatusPart(problems=drift_problems, information=drift_information)

@@ -2,7 +2,6 @@
 
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -12,10 +11,8 @@ from esb.cli.output import print_table, print_with_next
 from esb.cli.repair.selection import check_later
 from esb.cli.terminal import print_line, print_lines
 from esb.errors import counted
-
-if TYPE_CHECKING:
-    from esb.admin.serializers import NamedCount
-    from esb.features.quality.endpoints import DriftAccepted, NamedFigures, Quality
+lazy from esb.admin.serializers import NamedCount
+lazy from esb.features.quality.endpoints import DriftAccepted, NamedFigures, Quality
 
 
 @click.group(invoke_without_command=True, epilog="Example: esb quality --days 30")

@@ -5,7 +5,7 @@ import time
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, cast
+from typing import Final, cast
 
 import click
 
@@ -19,10 +19,7 @@ from esb.cli.output import CommandError, print_response, print_table, print_with
 from esb.cli.terminal import print_line, print_lines
 from esb.features.replay.defaults import describe_replaced
 from esb.redaction import printable
-
-if TYPE_CHECKING:
-    from esb.features.replay.handlers import ReplayJson, ReplayList, ReplayStopped
-
+lazy from esb.features.replay.handlers import ReplayJson, ReplayList, ReplayStopped
 
 POLL_S = 0.2
 REPORT_S = 2.0

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from itertools import batched
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypedDict, cast
+from typing import Any, TypedDict, cast
 
 import click
 import msgspec
@@ -63,14 +63,15 @@ from esb.features.replay.trials import (
 )
 from esb.message.part_names import Names
 from esb.redaction import printable
-
-if TYPE_CHECKING:
-    from esb.admin.held.dead_letter_commands import HeldList
-    from esb.admin.held.planned_outputs import Resent
-    from esb.admin.monitoring.bus_status import BusStatus
-    from esb.admin.monitoring.part_status import TargetStatus
-    from esb.admin.serializers import WithLater
-    from esb.features.replay.handlers import ReplayJson, ReplayPreview, ReplayStarted
+lazy from esb.admin.held.dead_letter_commands import HeldList
+lazy from esb.admin.held.planned_outputs import Resent
+lazy from esb.admin.monitoring.bus_status import BusStatus
+lazy from esb.admin.monitoring.part_status import TargetStatus
+lazy from esb.admin.serializers import WithLater
+lazy from esb.cli.changes.plan import silence_logging
+lazy from esb.cli.changes.running_config import open_planned_config, open_running_config
+lazy from esb.cli.offline_store import read_other_nodes
+lazy from esb.features.replay.handlers import ReplayJson, ReplayPreview, ReplayStarted
 
 BATCH_SIZE = 50
 """Deliveries in one request."""
@@ -282,10 +283,6 @@ def _try_deliveries(
     Returns the results, the oldest first, the number of deliveries that were not kept, the other nodes of the group,
     the warnings, and the written names.
     """
-    from esb.cli.changes.plan import silence_logging
-    from esb.cli.changes.running_config import open_planned_config, open_running_config
-    from esb.cli.offline_store import read_other_nodes
-
     try:
         parse_selection(request)
         parse_through({**request, "through": through})

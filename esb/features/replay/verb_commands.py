@@ -4,7 +4,7 @@ planning in `planned_commands.py` is imported late."""
 import shlex
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
 import click
 from click.core import ParameterSource
@@ -36,11 +36,12 @@ from esb.cli.repair.selection import (
 )
 from esb.cli.terminal import print_line, print_lines
 from esb.features.replay.defaults import DEFAULT_RATE, DEFAULT_WAIT, MISSING_HINT, ReplayOptions, list_repeatable
-
-if TYPE_CHECKING:
-    from esb.admin.messages.message_trace import Trace
-    from esb.admin.monitoring.bus_status import BusStatus
-    from esb.features.replay.send_again import SentAgain
+lazy from esb.admin.messages.message_trace import Trace
+lazy from esb.admin.monitoring.bus_status import BusStatus
+lazy from esb.admin.request_parsing import selection_command
+lazy from esb.features.replay.again.command import run_again
+lazy from esb.features.replay.planned_commands import run_replay
+lazy from esb.features.replay.send_again import SentAgain
 
 
 def send_again(
@@ -172,8 +173,6 @@ def replay_messages(
     if configuration and (process_again or name is None):
         raise click.UsageError("--configuration needs an ID or a key, and does not go with --process-again")
     if process_again:
-        from esb.features.replay.again.command import run_again
-
         if options.through != "now" or which["changed"] or which["first_time"]:
             raise click.UsageError("--process-again does not go with --through, --changed or --first-time")
         if not (name or any(which.values())):
@@ -188,8 +187,6 @@ def replay_messages(
         return
     if not (which["changed"] or which["group"] or (which["route"] and which["target"])):
         raise click.UsageError("name one message by its ID or key, or select many with --route and --target")
-    from esb.features.replay.planned_commands import run_replay
-
     run_replay(file, {**which, "kind": "delivered"}, options, as_json, _format_command(None, which))
 
 
@@ -220,8 +217,6 @@ def replan_waiting(target: str, through: str, diff: bool, why: str, file: Path |
 
     A delivery stays unchanged if it may have reached the target, or if a person has edited it. It is parked if the
     running configuration would no longer produce it."""
-    from esb.features.replay.planned_commands import run_replay
-
     if through == "sent":
         raise CommandError("--through sent: waiting deliveries were not sent yet. Write now or plan:HASH", 2)
     request = {"kind": "waiting", "target": target}
@@ -267,9 +262,6 @@ def replay_held(
         print_line("! --rate has no effect while the bus is stopped: all are sent when it starts", err=True)
         has_rate = False
     if plans_again or (has_rate and not delivered):
-        from esb.admin.request_parsing import selection_command
-        from esb.features.replay.planned_commands import run_replay
-
         require_selection(selection)
         request = {"kind": kind, **selection_fields(**selection), "rest_of": rest_of}
         options = options if plans_again else replace(options, through="sent")

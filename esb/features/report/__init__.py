@@ -4,18 +4,14 @@
 """
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from esb.hooks import hook
-
-if TYPE_CHECKING:
-    from esb.admin.endpoints import Endpoint
+lazy from esb.admin.endpoints import Endpoint
+lazy from esb.features.report.endpoints import ENDPOINTS
 
 NEEDS = ("alerts", "caller_limits", "page", "quality")
 
 
 @hook
 def esb_endpoints() -> Sequence[Endpoint]:
-    from esb.features.report.endpoints import ENDPOINTS
-
     return ENDPOINTS

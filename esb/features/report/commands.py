@@ -5,7 +5,7 @@ from datetime import datetime
 from itertools import accumulate
 from pathlib import Path
 from statistics import fmean
-from typing import TYPE_CHECKING, Any, Final, TypedDict
+from typing import Any, Final, TypedDict
 
 import click
 
@@ -18,16 +18,17 @@ from esb.cli.terminal import print_line, print_lines
 from esb.config.tools.error_pages import read_error_page
 from esb.features.page.formats import format_count, format_duration, format_percent
 from esb.features.report.buckets import BUCKET_NAMES, DEFAULT_PERIOD
-
-if TYPE_CHECKING:
-    from esb.features.report.endpoints import PreviousPeriod, Report, ReportedIncident
-
+lazy from esb.features.report.endpoints import (
+    CauseJson,
+    PreviousPeriod,
+    Report,
+    ReportedIncident,
+    RouteReport,
+    TargetReport,
+)
 
 _FAILED: Final = ("refused", "quarantined", "parked", "dead", "expired")
 _TIMES: Final = ("mean time to resolve", "longest time to resolve")
-
-if TYPE_CHECKING:
-    from esb.features.report.endpoints import CauseJson, Report, RouteReport, TargetReport
 
 
 MAX_RANKED: Final = 10

@@ -1,7 +1,6 @@
 """`esb compare`: shows where the responses of a new target differ from the responses of the old one."""
 
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -11,10 +10,8 @@ from esb.cli.options import config_option, table_options
 from esb.cli.output import print_with_next
 from esb.cli.terminal import print_line
 from esb.redaction import printable
-
-if TYPE_CHECKING:
-    from esb.admin.serializers import Forgotten
-    from esb.features.shadow.endpoints import Comparisons
+lazy from esb.admin.serializers import Forgotten
+lazy from esb.features.shadow.endpoints import Comparisons
 
 
 @click.command(epilog="Example: esb compare; esb compare erp --anew")

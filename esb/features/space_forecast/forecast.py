@@ -4,7 +4,7 @@ import sqlite3
 from collections.abc import Mapping, Sequence
 from itertools import pairwise
 from math import ceil
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from esb.config.model import Config
 from esb.config.sections.topics import retention_by_name
@@ -14,10 +14,8 @@ from esb.engine.store.outbox.accounting import hour_of
 from esb.engine.store.retention import count_used_bytes, default_space_bytes
 from esb.engine.store.space_limit import STORED_SINCE, RouteSize, estimate_size
 from esb.engine.store.sqlite.selects import select_value
-
-if TYPE_CHECKING:
-    from esb.admin.control_bus import ControlBus
-    from esb.admin.serializers import ProblemJson
+lazy from esb.admin.control_bus import ControlBus
+lazy from esb.admin.serializers import ProblemJson
 
 DAY_S: Final = 86400
 OBSERVED_DAYS: Final = 7

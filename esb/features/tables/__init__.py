@@ -9,22 +9,29 @@ from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from esb.hooks import hook
-
-if TYPE_CHECKING:
-    from esb.admin.control_bus import ControlBus
-    from esb.admin.endpoints import Endpoint
-    from esb.admin.monitoring.bus_status import WaitingDraft
-    from esb.admin.monitoring.status_part import StatusPart
-    from esb.admin.request_types import ActingUser
-    from esb.admin.serializers import ProblemJson
-    from esb.cli.cli_part import CliPart
-    from esb.config.model import Config
-    from esb.engine.bus import Bus
-    from esb.engine.reload import ChangeSteps
-    from esb.features.page.page_part import PagePart
+lazy from esb.admin.access.pasted_rights import TableRights
+lazy from esb.admin.control_bus import ControlBus
+lazy from esb.admin.endpoints import Endpoint
+lazy from esb.admin.monitoring.bus_status import WaitingDraft
+lazy from esb.admin.monitoring.status_part import StatusPart
+lazy from esb.admin.request_types import ActingUser
+lazy from esb.admin.serializers import ProblemJson
+lazy from esb.cli.cli_part import CliPart
+lazy from esb.config.model import Config
+lazy from esb.engine.bus import Bus
+lazy from esb.engine.reload import ChangeSteps
+lazy from esb.features.page.page_part import PagePart
+lazy from esb.features.tables import draft_pages, pages
+lazy from esb.features.tables.changes import restore_stored
+lazy from esb.features.tables.deployments import list_problems
+lazy from esb.features.tables.endpoints import TABLES_ENDPOINTS
+lazy from esb.features.tables.open_edits import describe_taken_back, drop_edits, keep_edits
+lazy from esb.features.tables.rights import list_closed
+lazy from esb.features.tables.row_uses import UseRecorder
+lazy from esb.features.tables.upkeep import check_start, keep_tables
+lazy from esb.features.tables.waiting import list_waiting
 
 NEEDS = ("page", "replay", "drafts", "canary")
 
@@ -32,15 +39,10 @@ NEEDS = ("page", "replay", "drafts", "canary")
 @hook
 @asynccontextmanager
 async def esb_open(bus: Bus) -> AsyncIterator[None]:
-    from esb.admin.access.pasted_rights import TableRights
-    from esb.features.tables.row_uses import UseRecorder
-
     bus.parts.add(TableRights(_list_closed))
     uses = bus.parts.add(UseRecorder(bus.running, bus.planners, bus.store))
     bus.maintenance.add("the use of rows", uses.save)
     if not bus.is_test:
-        from esb.features.tables.upkeep import check_start, keep_tables
-
         bus.on_start.append(partial(check_start, bus))
         bus.background["changes of tables"] = partial(keep_tables, bus)
     try:
@@ -51,45 +53,31 @@ async def esb_open(bus: Bus) -> AsyncIterator[None]:
 
 @hook
 def esb_change(bus: Bus) -> ChangeSteps:
-    from esb.engine.reload import ChangeSteps
-    from esb.features.tables.row_uses import UseRecorder
-
     return ChangeSteps(before_swap=bus.parts[UseRecorder].collect)
 
 
 @hook
 def esb_plan(before: Config, after: Config) -> Sequence[str]:
-    from esb.features.tables.open_edits import describe_taken_back
-
     return list(describe_taken_back(before, after))
 
 
 @hook
 def esb_keep_edits(config: Config) -> dict[str, bytes]:
-    from esb.features.tables.open_edits import keep_edits
-
     return keep_edits(config)
 
 
 @hook
 def esb_drop_edits(config: Config, files: Mapping[str, bytes | None]) -> None:
-    from esb.features.tables.open_edits import drop_edits
-
     drop_edits(config, files)
 
 
 @hook
 def esb_endpoints() -> Sequence[Endpoint]:
-    from esb.features.tables.endpoints import TABLES_ENDPOINTS
-
     return TABLES_ENDPOINTS
 
 
 @hook
 def esb_pages() -> PagePart:
-    from esb.features.page.page_part import PagePart
-    from esb.features.tables import draft_pages, pages
-
     return PagePart(
         pages=(*pages.PAGES, *draft_pages.PAGES),
         menu=pages.MENU,
@@ -103,39 +91,27 @@ def esb_pages() -> PagePart:
 
 @hook
 def esb_status() -> StatusPart:
-    from esb.admin.monitoring.status_part import StatusPart
-
     return StatusPart(drafts=_list_waiting, problems=_list_problems)
 
 
 async def _list_problems(control: ControlBus) -> Sequence[ProblemJson]:
-    from esb.features.tables.deployments import list_problems
-
     return await list_problems(control)
 
 
 async def _list_waiting(control: ControlBus) -> Sequence[WaitingDraft]:
     if control.bus is None:
         return ()
-    from esb.features.tables.waiting import list_waiting
-
     return await list_waiting(control)
 
 
 @hook
 def esb_cli() -> CliPart:
-    from esb.cli.cli_part import CliPart
-
     return CliPart(before_load=_restore_stored)
 
 
 async def _list_closed(control: ControlBus, caller: ActingUser, routes: Collection[str]) -> list[str]:
-    from esb.features.tables.rights import list_closed
-
     return await list_closed(control, caller, routes)
 
 
 def _restore_stored(data_folder: Path) -> bool:
-    from esb.features.tables.changes import restore_stored
-
     return restore_stored(data_folder)

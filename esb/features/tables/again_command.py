@@ -2,7 +2,7 @@
 
 import secrets
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from esb.cli.bus_config import find_bus
 from esb.cli.client import call_api
@@ -11,9 +11,7 @@ from esb.cli.output import print_with_next
 from esb.cli.terminal import print_line
 from esb.features.replay.again.command import bind_to_preview, is_start_needed, print_preview, read_preview, shown_limit
 from esb.features.tables.responses import replay_prefix
-
-if TYPE_CHECKING:
-    from esb.features.replay.handlers import ReplayStarted
+lazy from esb.features.replay.handlers import ReplayStarted
 
 _ENDPOINT: Final = "/tables/process-again"
 

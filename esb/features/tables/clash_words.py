@@ -3,10 +3,7 @@
 Commands that only ask the bus use this module, so it loads no response type.
 """
 
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from esb.features.tables.responses import Clash
+lazy from esb.features.tables.responses import Clash
 
 
 def describe_clash(clash: Clash, draft: str = "draft") -> str:

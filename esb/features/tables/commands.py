@@ -6,7 +6,7 @@ import sys
 from collections.abc import Callable, Sequence
 from contextlib import redirect_stdout, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, BinaryIO, Final, cast
+from typing import Any, BinaryIO, Final, cast
 
 import click
 
@@ -19,22 +19,22 @@ from esb.cli.terminal import print_line
 from esb.config.durable_write import write_whole
 from esb.config.stored_tables import StoredTable, read_all_stored, version_of
 from esb.features.tables import output
-
-if TYPE_CHECKING:
-    from esb.config.model import Config
-    from esb.features.tables.responses import (
-        Affected,
-        Download,
-        Edited,
-        Finished,
-        MissingRows,
-        Review,
-        Rows,
-        TableHistory,
-        TableList,
-        TableOutcome,
-    )
-
+lazy from esb.config.locations import rejection_reason
+lazy from esb.config.model import Config
+lazy from esb.config.sections.tables.csv_file import LOOKUPS_FOLDER
+lazy from esb.features.tables.again_command import process_change_again
+lazy from esb.features.tables.responses import (
+    Affected,
+    Download,
+    Edited,
+    Finished,
+    MissingRows,
+    Review,
+    Rows,
+    TableHistory,
+    TableList,
+    TableOutcome,
+)
 
 _REASON_HELP: Final = "The reason; stored with your name."
 _reason_option = click.option("--why", "--reason", "reason", help=_REASON_HELP)
@@ -136,8 +136,6 @@ def _read_unexported(file: Path | None, config: Config) -> dict[str, StoredTable
 
     For a stopped bus, these are the tables that its next start would read.
     """
-    from esb.config.locations import rejection_reason
-
     try:
         items = [item for item in cast("TableList", _call(file, "GET", "/tables"))["tables"] if item["in_store"]]
     except CommandError as error:
@@ -159,8 +157,6 @@ def _read_unexported(file: Path | None, config: Config) -> dict[str, StoredTable
 @click.argument("folder", required=False, type=click.Path(file_okay=False, path_type=Path))
 def export(folder: Path | None, file: Path | None, as_json: bool) -> None:
     """Write the tables whose changes are only in the store: into the configuration's folder, or a copy of it."""
-    from esb.config.sections.tables.csv_file import LOOKUPS_FOLDER
-
     config = load_reachable_config(file)[0]
     written: list[str] = []
     for name, table in _read_unexported(file, config).items():
@@ -421,8 +417,6 @@ def replay(delivered: bool, overwrite: bool, since: str | None, until: str | Non
     if delivered:
         if any([options.pop("seen"), options.pop("configuration")]):
             raise click.UsageError("--delivered makes its own preview, so it takes neither --seen nor --configuration")
-        from esb.features.tables.again_command import process_change_again
-
         process_change_again(overwrite=overwrite, since=since, until=until, **options)
     elif overwrite:
         raise click.UsageError("--overwrite needs --delivered")

@@ -1,31 +1,28 @@
 """Prints tables, drafts and their reviews for `esb tables`."""
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from esb.cli.output import print_table
 from esb.cli.terminal import print_line, print_lines
 from esb.errors import counted
 from esb.features.tables.clash_words import describe_clash
 from esb.features.tables.replaced_rows import replaced_rows_since
-
-if TYPE_CHECKING:
-    from esb.features.tables.responses import (
-        Affected,
-        CellProblem,
-        ChangeCounts,
-        DraftJson,
-        Edited,
-        Finished,
-        MissingRows,
-        NamedMessage,
-        Review,
-        RowChange,
-        Rows,
-        TableHistory,
-        TableList,
-        TableOutcome,
-    )
+lazy from esb.features.tables.responses import (
+    Affected,
+    CellProblem,
+    ChangeCounts,
+    DraftJson,
+    Edited,
+    Finished,
+    MissingRows,
+    NamedMessage,
+    Review,
+    RowChange,
+    Rows,
+    TableHistory,
+    TableList,
+    TableOutcome,
+)
 
 
 def _count_changes(counts: ChangeCounts) -> int:

@@ -2,10 +2,9 @@
 
 from collections.abc import Mapping, Sequence
 from itertools import dropwhile
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
-if TYPE_CHECKING:
-    from esb.features.tables.responses import TableChangeJson
+lazy from esb.features.tables.responses import TableChangeJson
 
 
 def replaced_rows_since(history: Sequence[TableChangeJson], change: str) -> str:

@@ -7,13 +7,11 @@ import logging
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
-from typing import TYPE_CHECKING
 
 from esb.hooks import hook
-
-if TYPE_CHECKING:
-    from esb.engine.slots import Setup, Slots
-    from esb.features.tracing.otlp_tracer import Tracer
+lazy from esb.engine.slots import Setup, Slots
+lazy from esb.features.tracing.otlp_tracer import Tracer
+lazy from esb.features.tracing.spans import TracedAccept, TracedGrouping, TracingWrapper, trace_stage
 
 
 @hook
@@ -33,8 +31,6 @@ def esb_slots(setup: Setup) -> AbstractAsyncContextManager[None] | None:
 
 @asynccontextmanager
 async def _fill_slots(slots: Slots, opening: AbstractAsyncContextManager[Tracer]) -> AsyncIterator[None]:
-    from esb.features.tracing.spans import TracedAccept, TracedGrouping, TracingWrapper, trace_stage
-
     async with opening as tracer:
         slots.wrap_accept.append(partial(TracedAccept, tracer))
         slots.accept_wrapper = partial(TracingWrapper, needs_single_messages=True, tracer=tracer)

@@ -6,14 +6,14 @@
 
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING
 
 from esb.hooks import hook
-
-if TYPE_CHECKING:
-    from esb.admin.endpoints import Endpoint
-    from esb.engine.bus import Bus
-    from esb.features.page.page_part import PagePart
+lazy from esb.admin.endpoints import Endpoint
+lazy from esb.engine.bus import Bus
+lazy from esb.features.page.page_part import PagePart
+lazy from esb.features.workbench.endpoints import WORKBENCH_ENDPOINTS
+lazy from esb.features.workbench.pages import PAGE_PART
+lazy from esb.features.workbench.process import TrialProcess
 
 NEEDS = ("page", "drafts", "new_map")
 
@@ -21,8 +21,6 @@ NEEDS = ("page", "drafts", "new_map")
 @hook
 @asynccontextmanager
 async def esb_open(bus: Bus) -> AsyncIterator[None]:
-    from esb.features.workbench.process import TrialProcess
-
     process = bus.parts.add(TrialProcess())
     try:
         yield
@@ -32,13 +30,9 @@ async def esb_open(bus: Bus) -> AsyncIterator[None]:
 
 @hook
 def esb_endpoints() -> Sequence[Endpoint]:
-    from esb.features.workbench.endpoints import WORKBENCH_ENDPOINTS
-
     return WORKBENCH_ENDPOINTS
 
 
 @hook
 def esb_pages() -> PagePart:
-    from esb.features.workbench.pages import PAGE_PART
-
     return PAGE_PART

@@ -12,6 +12,7 @@ from esb.cli.output import CommandError
 from esb.cli.terminal import current_user, print_line
 from esb.config.file_paths import SYSTEM_WIDE, find_config
 from esb.errors import ConfigError
+lazy from esb.features.workbench.folder_site import serve_folder
 
 
 @click.command(epilog="Example: esb workbench orders")
@@ -39,8 +40,6 @@ def _find_file(given: Path | None) -> Path:
 
 
 async def _serve(file: Path, route: str, port: int) -> None:
-    from esb.features.workbench.folder_site import serve_folder
-
     try:
         async with serve_folder(file, route, port) as links:
             print_line(links.issue(current_user()))

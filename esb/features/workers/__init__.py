@@ -5,15 +5,16 @@ each to the others. `ownership.py` decides which worker must get a message, and 
 """
 
 from functools import partial
-from typing import TYPE_CHECKING
 
 from esb.hooks import hook
-
-if TYPE_CHECKING:
-    from esb.cli.cli_part import CliPart, DoctorChecks, WorkerCommands
-    from esb.engine.bus import Bus
-    from esb.engine.reload import ChangeSteps, PreparedChange
-    from esb.engine.slots import Setup
+lazy from esb.cli.cli_part import CliPart, DoctorChecks, WorkerCommands
+lazy from esb.engine.bus import Bus
+lazy from esb.engine.reload import ChangeSteps, PreparedChange
+lazy from esb.engine.slots import Setup
+lazy from esb.features.workers.commands import CHECKS, WORKER_COMMANDS
+lazy from esb.features.workers.inherited_pauses import inherit_pauses
+lazy from esb.features.workers.spreading import spread_over_workers
+lazy from esb.features.workers.worker import change_owners, join_workers, serve_requests, share_refusals
 
 NEEDS = ("cluster", "canary")
 
@@ -21,9 +22,6 @@ NEEDS = ("cluster", "canary")
 @hook
 def esb_slots(setup: Setup) -> None:
     if setup.workers.own_folder is not None:
-        from esb.features.workers.spreading import spread_over_workers
-        from esb.features.workers.worker import join_workers
-
         setup.slots.spread = spread_over_workers
         setup.parts.add(setup.workers)
         setup.slots.join_cluster.insert(0, partial(join_workers, setup))  # a node builds on the placement of workers
@@ -32,9 +30,6 @@ def esb_slots(setup: Setup) -> None:
 @hook
 def esb_open(bus: Bus) -> None:
     if bus.cluster.workers.own_folder is not None:
-        from esb.features.workers.inherited_pauses import inherit_pauses
-        from esb.features.workers.worker import serve_requests, share_refusals
-
         share_refusals(bus)
         bus.servers.append(inherit_pauses(bus))
         bus.servers.append(serve_requests(bus))
@@ -44,25 +39,17 @@ def esb_open(bus: Bus) -> None:
 def esb_change(bus: Bus, change: PreparedChange) -> ChangeSteps | None:
     if bus.cluster.workers.own_folder is None:
         return None
-    from esb.features.workers.worker import change_owners
-
     return change_owners(bus, change.config)
 
 
 @hook
 def esb_cli() -> CliPart:
-    from esb.cli.cli_part import CliPart
-
     return CliPart(doctor=_load_checks, workers=_load_commands)
 
 
 def _load_checks() -> DoctorChecks:
-    from esb.features.workers.commands import CHECKS
-
     return CHECKS
 
 
 def _load_commands() -> WorkerCommands:
-    from esb.features.workers.commands import WORKER_COMMANDS
-
     return WORKER_COMMANDS

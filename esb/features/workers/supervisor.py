@@ -9,7 +9,7 @@ import sys
 from collections.abc import Sequence
 from contextlib import AsyncExitStack, suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -33,9 +33,7 @@ from esb.features.canary.promotion import PROMOTION_CHECK_S
 from esb.features.workers.start_reports import StartReports
 from esb.features.workers.workers_api import WorkersClient, serve_workers_api
 from esb.hooks import call_hook
-
-if TYPE_CHECKING:
-    from esb.admin.monitoring.bus_status import BusStatus
+lazy from esb.admin.monitoring.bus_status import BusStatus
 
 log = logging.getLogger("esb")
 

@@ -2,6 +2,7 @@
 
 import re
 from typing import Final
+lazy from xml.parsers import expat
 
 import msgspec
 from msgspec import Struct
@@ -66,7 +67,6 @@ def xml_element(body: bytes, media_type: str) -> bytes:
 
 def _check_xml(document: bytes) -> None:
     """Raises ValueError unless a document is well-formed XML in UTF-8 without a DOCTYPE."""
-    from xml.parsers import expat
 
     def refuse(*_: object) -> None:
         raise ValueError("it has a DOCTYPE")

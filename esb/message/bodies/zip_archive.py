@@ -1,12 +1,10 @@
 """Opens a ZIP archive with the encoding that its names have."""
 
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Final
+from typing import IO, Final
+lazy from zipfile import ZipFile, ZipInfo
 
 from esb.errors import DecodeError
-
-if TYPE_CHECKING:
-    from zipfile import ZipFile, ZipInfo
 
 _UNIX_SYSTEMS: Final = (3, 19)
 """Unix and macOS, in the field "version made by" (PKWARE's APPNOTE, 4.4.2)."""
@@ -17,8 +15,6 @@ def open_zip(file: Path | IO[bytes]) -> ZipFile:
     """Opens a ZIP archive for reading. Names that declare no encoding are UTF-8 if the archive is from Unix, and else
     code page 437. Raises DecodeError for a name that is not valid, and the errors of `zipfile`.
     """
-    from zipfile import ZipFile  # most buses never need it
-
     try:
         archive = ZipFile(file)
         if not any(map(_has_undeclared_utf_8, archive.infolist())):

@@ -8,6 +8,7 @@ from codecs import BOM_UTF8
 from collections.abc import Callable, Mapping, Sequence
 from http import HTTPStatus
 from typing import Any, Final
+lazy from xml.etree.ElementTree import ParseError, fromstring
 
 import msgspec
 
@@ -216,8 +217,6 @@ def _parse_xml(body: bytes) -> Any:
 
     The root element, or the content of a SOAP envelope, is only a wrapper unless it is an error itself.
     """
-    from xml.etree.ElementTree import ParseError, fromstring
-
     try:
         root = fromstring(body.decode(errors="replace"))
     except ParseError:

@@ -7,6 +7,7 @@ import re
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
 from typing import Any
+lazy from xml.etree.ElementTree import Element, SubElement
 
 from esb.message.xml.xml_document import XmlDocument, list_strings
 from esb.message.xml.xml_losses import Losses, Markup, XmlLoss, confirm_losses
@@ -61,8 +62,6 @@ class StoredTree(XmlDocument, kw_only=True, eq=False):
 
     def copy_plainly(self, *, is_jsonml: bool) -> Markup:
         """Returns the `Markup` (namespaces and element order) that the tree would have as XML without any namespace."""
-        from xml.etree.ElementTree import Element, SubElement
-
         root = Element("")
         waiting = [(root, self.tree)]
         for element, value in waiting:  # the list grows

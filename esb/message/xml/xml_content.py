@@ -4,6 +4,8 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
+lazy from lxml import etree
+
 from esb.errors import DecodeError
 from esb.message.xml.element_text import TEXT_KEY
 from esb.message.xml.xml_doctype import split_doctype
@@ -31,16 +33,12 @@ def read_xml_content(text: str) -> dict[str, Any]:
 
 def indent_xml(text: str) -> str:
     """The root element with a line for each element, except within a text. Raises DecodeError."""
-    from lxml import etree
-
     root = _parse(text, has_comments=True)
     _indent(root, "\n")
     return etree.tostring(root, encoding="unicode")
 
 
 def _parse(text: str, *, has_comments: bool) -> Any:
-    from lxml import etree
-
     prepare_lxml()
     parser = etree.XMLParser(
         encoding="utf-8",

@@ -10,6 +10,7 @@ import re
 from collections.abc import Collection, Iterable, Sequence
 from itertools import count
 from typing import Final
+lazy from xml.parsers import expat
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -206,8 +207,6 @@ class KnownTags:
         return _Step(place.start, place, parent, place.after_end, is_in_turn, place.uris)
 
     def _add_place(self, parent: _Place, form: bytes, naming: Naming) -> _Place:
-        from xml.parsers import expat
-
         try:
             with noting_guesses(_refuse_guess):  # it must not hold the message either
                 place = call_with(WORK, Work(ignore_guess), self._find_place, parent, form, naming)

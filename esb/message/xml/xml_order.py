@@ -5,6 +5,7 @@ from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Any, Final, Literal
+lazy from xml.parsers import expat
 
 from esb.errors import DecodeError
 from esb.message.shapes.xsd_shapes import xsd_shape
@@ -50,8 +51,6 @@ class ElementOrder:
 
         Raises EncodeError for an unknown root and when the order is unclear, and DecodeError.
         """
-        from xml.parsers import expat
-
         try:
             encoding = _encoding_of(document)
             text = document.decode(encoding)

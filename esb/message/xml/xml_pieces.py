@@ -2,6 +2,7 @@
 
 import re
 from typing import Final
+lazy from xml.parsers import expat
 
 JOINT: Final = b"\2"
 """Stands for `><` in a run of tags. XML does not allow this character."""
@@ -52,8 +53,6 @@ def _is_plain(root: bytes) -> bool:
 
 
 def _split_any(document: bytes) -> list[bytes]:
-    from xml.parsers import expat
-
     if b"<!DOCTYPE" in document or b"\0" in document:
         raise UnusualDocument
     try:

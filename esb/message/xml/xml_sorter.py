@@ -6,6 +6,7 @@ declarations of prefixes that values such as `xsi:type` need.
 
 import re
 from typing import Any, Final
+lazy from xml.parsers import expat
 
 from msgspec import Struct
 
@@ -39,8 +40,6 @@ class Sorter:
     def __init__(
         self, contents: SchemaContents, document: bytes, declared_as: str, renamer: Renamer | None = None
     ) -> None:
-        from xml.parsers import expat
-
         self.last = _Element("", 0, None)
         """The element that began last."""
         self.has_undeclared_prefix = False

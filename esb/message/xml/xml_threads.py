@@ -7,6 +7,8 @@ from io import BytesIO
 from threading import Event
 from typing import Any
 
+lazy from lxml import etree
+
 
 @cache
 def prepare_lxml() -> None:
@@ -18,8 +20,6 @@ def prepare_lxml() -> None:
     the one that it found: a thread that ends thus takes the resolvers away from a thread that compiles a schema. Here
     two parsers overlap, so that the second puts back the loader of lxml, which then stays.
     """
-    from lxml import etree  # `import esb` does not load lxml
-
     parse: Any = etree.parse  # the stubs ask for a whole file object
     first_reads = Event()
     second_reads = Event()

@@ -4,6 +4,8 @@ import re
 from collections.abc import Mapping
 from typing import Any, Final
 
+lazy from cryptography import x509
+
 from esb.clock import Clock
 from esb.errors import NoCredentials, Unauthorized
 from esb.message.caches import sized_cache
@@ -53,8 +55,6 @@ def comparable_name(name: str) -> str:
 @sized_cache(256)
 def _read_certificate(der: bytes) -> tuple[Mapping[str, Any], frozenset[str], float]:
     """Parses a DER certificate, and returns its claims, all its names, and its expiry time. Raises Unauthorized."""
-    from cryptography import x509
-
     try:
         certificate = x509.load_der_x509_certificate(der)
         listed = [item.value for item in certificate.extensions if isinstance(item.value, x509.SubjectAlternativeName)]

@@ -5,18 +5,19 @@ import math
 import warnings
 from collections.abc import Collection, Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import msgspec
+lazy from joserfc import jwk, jws
+lazy from joserfc.errors import JoseError, SecurityWarning
+lazy from joserfc.jwk import Key
+lazy from joserfc.jws import CompactSignature, JWSRegistry
 
 from esb.clock import Clock
 from esb.errors import ProviderUnavailable, Unauthorized
 from esb.network.callers.claims import MAX_TOKEN_CHARS, ClaimRules, TokenCache, check_binding, sent_token
 from esb.network.callers.provider import ProviderEndpoint
 from esb.plugin.callers import Caller, Credentials
-
-if TYPE_CHECKING:
-    from joserfc.jwk import Key
 
 FRESH_S: Final = 300.0
 """Keys are fetched again after this time, so that a withdrawn key ends."""
@@ -28,9 +29,6 @@ MAX_REFRESH_WAIT_S: Final = 2.0
 """A token waits so long for fresh keys while the old ones can still be used."""
 _PUBLIC_FIELDS: Final = ("kty", "kid", "alg", "crv", "n", "e", "x", "y")
 
-if TYPE_CHECKING:
-    from joserfc.jwk import Key
-    from joserfc.jws import CompactSignature
 
 ALGORITHMS: Final = (
     "RS256",
@@ -123,9 +121,6 @@ def _signing_keys(published: list[Any]) -> Iterator[Key]:
 
     A set may have keys for encryption, and of unknown types (RFC 7517, 5). These and weak keys are skipped.
     """
-    from joserfc import jwk
-    from joserfc.errors import JoseError, SecurityWarning
-
     for fields in published:
         if isinstance(fields, dict) and fields.get("kty") in ("RSA", "EC", "OKP") and _is_for_signatures(fields):
             public = {
@@ -158,8 +153,6 @@ class JwtVerifier:
         clock: Clock,
         algorithms: Collection[str] = DEFAULT_ALGORITHMS,
     ) -> None:
-        from joserfc.jws import JWSRegistry
-
         self._keys = KeySet(endpoint, clock)
         self._rules = rules
         self._clock = clock
@@ -211,9 +204,6 @@ class JwtVerifier:
         return claims, remaining
 
     def _parse(self, token: str) -> CompactSignature:
-        from joserfc import jws
-        from joserfc.errors import JoseError
-
         try:
             signed = jws.extract_compact(token.encode(), registry=self._registry)
             self._registry.check_header(signed.protected)
@@ -249,9 +239,6 @@ class JwtVerifier:
         )
 
     def _is_signed_by(self, signed: CompactSignature, key: Key) -> bool:
-        from joserfc import jws
-        from joserfc.errors import JoseError, SecurityWarning
-
         with suppress(JoseError, ValueError):
             if signed.protected["alg"] != "EdDSA":
                 return jws.validate_compact(signed, key, registry=self._registry)

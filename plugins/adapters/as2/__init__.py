@@ -20,6 +20,7 @@ from esb_plugins.adapters.as2.options import As2Options, As2Source, As2Target, c
 from esb_plugins.adapters.as2.receipt_address import find_receipt_url
 from esb_plugins.adapters.http.target import probe as probe_http
 from msgspec.structs import replace
+lazy from esb_plugins.adapters.as2 import peers, source, target
 
 from esb import Component, Context, Reach, Remote, Sample, Script, SourcePeer, hook
 
@@ -27,14 +28,10 @@ _NEEDS: Final[Mapping[str, str]] = {"asn1crypto": "as2"}
 
 
 def open_source(options: As2Source, context: Context) -> AbstractAsyncContextManager[Any]:
-    from esb_plugins.adapters.as2 import source
-
     return source.open_source(options, context)
 
 
 def open_target(options: As2Target, context: Context) -> AbstractAsyncContextManager[Any]:
-    from esb_plugins.adapters.as2 import target
-
     return target.open_target(options, context)
 
 
@@ -60,14 +57,10 @@ def _reach(options: As2Options) -> Reach:
 
 
 def _target_peer(script: Script) -> AbstractAsyncContextManager[Mapping[str, Any]]:
-    from esb_plugins.adapters.as2 import peers
-
     return peers.target_peer(script)
 
 
 def _source_peer(folder: Path) -> AbstractAsyncContextManager[SourcePeer]:
-    from esb_plugins.adapters.as2 import peers
-
     return peers.source_peer(folder)
 
 

@@ -5,6 +5,7 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 
 from esb_plugins.adapters.aws.options import AwsOptions, Place
 from esb_plugins.adapters.aws.service import Service
+lazy from esb_plugins.adapters.aws import client
 
 from esb import Context
 
@@ -21,6 +22,4 @@ async def open_service(place: Place, options: AwsOptions, context: Context) -> A
 
 
 def _prepare(place: Place, options: AwsOptions, context: Context) -> AbstractAsyncContextManager[Service]:
-    from esb_plugins.adapters.aws import client
-
     return client.open_client(client.new_session(place, options, context), place, options, context)

@@ -28,18 +28,17 @@ Each hook imports its own side, because many configurations use only one.
 from collections.abc import Iterable
 from typing import Any
 
+lazy from esb_plugins.adapters.file.source import SOURCE
+lazy from esb_plugins.adapters.file.target import TARGET
+
 from esb import Component, hook
 
 
 @hook
 def esb_sources() -> Iterable[Component[Any]]:
-    from esb_plugins.adapters.file.source import SOURCE
-
     return [SOURCE]
 
 
 @hook
 def esb_targets() -> Iterable[Component[Any]]:
-    from esb_plugins.adapters.file.target import TARGET
-
     return [TARGET]

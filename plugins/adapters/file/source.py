@@ -30,6 +30,7 @@ from esb_plugins.file_kit.markers import Trigger
 from esb_plugins.file_kit.source_rules import RECHECK_FACTOR
 from esb_plugins.file_kit.unpacking import file_fields, limits_of
 from msgspec import Struct, field
+lazy from esb_plugins.adapters.file import left_files
 
 from esb import Accept, Component, Context, Location, Reach, Sample, Source, Unavailable
 
@@ -526,8 +527,6 @@ def open_source(options: FileOptions, context: Context) -> AbstractAsyncContextM
     check_options(options)
     if options.after != "leave":
         return _open_claiming(options, context)
-    from esb_plugins.adapters.file import left_files
-
     return left_files.open_source(options.folder, options, partial(_has_read_files, options, context), context)
 
 
@@ -547,8 +546,6 @@ async def _open_claiming(options: FileOptions, context: Context) -> AsyncIterato
 
 
 async def _real_location(options: FileOptions, context: Context) -> Location:
-    from esb_plugins.adapters.file import left_files
-
     return Location("", await left_files.find_real_folder(options.folder, context))
 
 

@@ -25,19 +25,18 @@ Each hook imports its own side, because many configurations use only one.
 from collections.abc import Iterable
 from typing import Any
 
+lazy from esb_plugins.adapters.http.polling.poll import POLL
+lazy from esb_plugins.adapters.http.source import SOURCE
+lazy from esb_plugins.adapters.http.target import TARGET
+
 from esb import Component, hook
 
 
 @hook
 def esb_sources() -> Iterable[Component[Any]]:
-    from esb_plugins.adapters.http.polling.poll import POLL
-    from esb_plugins.adapters.http.source import SOURCE
-
     return [SOURCE, POLL]
 
 
 @hook
 def esb_targets() -> Iterable[Component[Any]]:
-    from esb_plugins.adapters.http.target import TARGET
-
     return [TARGET]

@@ -3,17 +3,17 @@ configuration names the fields, so no message decides where a secret stands."""
 
 import re
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 from urllib.parse import parse_qsl, urlencode
 
 import msgspec
 from esb_plugins.formats.form.writer import URLENCODED
 from msgspec.structs import replace
+lazy from esb_plugins.adapters.http.connection import Response
+lazy from esb_plugins.formats.xml.parser import Parser
+lazy from lxml import etree
 
 from esb import ContentType, Context, DecodeError, EsbError, OptionError, Rejected, Secret, SentSecrets, Unauthorized
-
-if TYPE_CHECKING:  # the options of `poll` import this module, also in a bus without a client
-    from esb_plugins.adapters.http.connection import Response
 
 _PATH: Final = re.compile(r"[^.]+(?:\.[^.]+)*")
 _JSON_OBJECT: Final = msgspec.json.Decoder(dict[str, msgspec.Raw] | None)
@@ -94,9 +94,6 @@ def _write_xml(body: bytes, values: Mapping[str, str]) -> bytes:
     """Returns XML with each value in the element or the attribute at its path.
 
     Names count without their prefix. An element that is missing is added at the end of its parent."""
-    from esb_plugins.formats.xml.parser import Parser
-    from lxml import etree
-
     root = Parser().parse_whole(body)
     for path, value in values.items():
         root_name, *names = (name.rpartition(":")[2] for name in path.split("."))

@@ -4,18 +4,17 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import nullcontext
 from functools import lru_cache, partial
-from typing import TYPE_CHECKING, Final, Protocol, runtime_checkable
+from typing import Final, Protocol, runtime_checkable
 from weakref import WeakSet
 
 from esb_plugins.adapters.http.client import Client, keep_alive_of, parse_url, unpack
 from esb_plugins.adapters.http.connection import ClientConnection, Response
 from esb_plugins.adapters.http.login_session import LoginSession, Request, open_login_session
 from msgspec.structs import replace
+lazy from esb_plugins.adapters.http.cookies import Cookies
+lazy from esb_plugins.adapters.http.ntlm import Handshake, offers
 
 from esb import Context, Unauthorized, is_login_header
-
-if TYPE_CHECKING:
-    from esb_plugins.adapters.http.cookies import Cookies
 
 MAX_JARS: Final = 256
 
@@ -189,8 +188,6 @@ class Session:
 
         Returns the response, and False if the server wants the other scheme. The first message of the handshake has the
         whole request too: a server that needs no login carries it out."""
-        from esb_plugins.adapters.http.ntlm import Handshake, offers
-
         scheme = self._scheme
         origin = parse_url(request.url)[0]
         certificate = connection.server_certificate() if origin.scheme == "https" else None
@@ -223,7 +220,5 @@ async def open_session(
         if login is None and calls is None:
             return None
         return Session(client, cookies=None, login=login, calls=calls, context=context, takes_cookies=takes_cookies)
-    from esb_plugins.adapters.http.cookies import Cookies
-
     jar = Cookies() if cookies is True else await context.shared(("cookies", cookies), lambda: nullcontext(Cookies()))
     return Session(client, jar, login, calls, context=context, takes_cookies=takes_cookies, passed=passed)

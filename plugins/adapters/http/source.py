@@ -9,6 +9,9 @@ from esb_plugins.adapters.http.options import HttpSource
 from esb_plugins.adapters.http.peers import source_peer
 from esb_plugins.adapters.http.serving.event_ids import has_event_id
 from esb_plugins.adapters.http.serving.router import parse_pattern
+lazy from esb_plugins.adapters.http.serving.listener import open_listener
+lazy from esb_plugins.adapters.http.serving.openapi_document import RouteDescription
+lazy from esb_plugins.adapters.http.serving.route_handler import RouteHandler
 
 from esb import Component, Context, OptionError, Sample, Source, Trait
 
@@ -51,9 +54,6 @@ def exclusive_names(options: HttpSource) -> list[str]:
 @asynccontextmanager
 async def open_source(options: HttpSource, context: Context) -> AsyncIterator[Source]:
     """Adds the route to its listener for the block. Afterwards its path is answered with 503."""
-    from esb_plugins.adapters.http.serving.openapi_document import RouteDescription
-    from esb_plugins.adapters.http.serving.route_handler import RouteHandler
-
     check_options(options)
     pattern = parse_pattern(options.http)
     listener = await shared_listener(options.listener, context)
@@ -72,8 +72,6 @@ async def shared_listener(name: str, context: Context) -> Any:
     configured."""
     settings = context.listener(name)
     # Imported only when a listener is opened, so that checking a configuration does not load the server.
-    from esb_plugins.adapters.http.serving.listener import open_listener
-
     opener = partial(open_listener, settings, context.folder, context.clock)
     return await context.shared(("http", name), opener)
 

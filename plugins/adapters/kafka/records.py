@@ -6,15 +6,13 @@ from collections import Counter
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from operator import methodcaller
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import msgspec
 from esb_plugins.adapters.broker_headers import source_properties
+lazy from confluent_kafka import Message
 
 from esb import HeaderType, Incoming, PassedHeader, Position, Problem
-
-if TYPE_CHECKING:
-    from confluent_kafka import Message
 
 TOMBSTONE: Final = "application/x-kafka-tombstone"
 """The media type of the empty message that stands for a record without a value."""

@@ -7,15 +7,15 @@ from esb_plugins.adapters.kafka.options import NEEDS, KafkaOptions, KafkaSource,
 from esb_plugins.adapters.kafka.peers import source_peer
 from esb_plugins.adapters.kafka.records import KEY
 from esb_plugins.adapters.start_time import start_warnings
+lazy from esb_plugins.adapters.kafka.group import lag, seek
+lazy from esb_plugins.adapters.kafka.member import make_consumer
+lazy from esb_plugins.adapters.kafka.pattern import Topics
 
 from esb import Component, Context, Lag, Leftover, Location, Reach, Sample, Seek, Source
 
 
 @asynccontextmanager
 async def _open(options: KafkaSource, context: Context) -> AsyncIterator[Source]:
-    from esb_plugins.adapters.kafka.member import make_consumer
-    from esb_plugins.adapters.kafka.pattern import Topics
-
     yield Topics(options, context) if options.is_pattern else make_consumer(options, context)
 
 
@@ -28,16 +28,10 @@ async def _probe(options: KafkaSource, context: Context) -> str:
 
 
 async def _lag(options: KafkaSource, context: Context) -> Lag:
-    from esb_plugins.adapters.kafka.group import lag
-    from esb_plugins.adapters.kafka.pattern import Topics
-
     return await (Topics(options, context).lag() if options.is_pattern else lag(options, context))
 
 
 async def _seek(options: KafkaSource, context: Context, wanted: Seek) -> Mapping[str, int]:
-    from esb_plugins.adapters.kafka.group import seek
-    from esb_plugins.adapters.kafka.pattern import Topics
-
     return await (Topics(options, context).seek(wanted) if options.is_pattern else seek(options, context, wanted))
 
 

@@ -5,19 +5,17 @@ from contextlib import AbstractAsyncContextManager, aclosing
 from esb_plugins.adapters.kafka.options import NEEDS, KafkaOptions, KafkaTarget, check_target
 from esb_plugins.adapters.kafka.peers import target_peer
 from esb_plugins.cloudevents.bindings import data_builder
+lazy from esb_plugins.adapters.kafka.cluster import open_cluster
+lazy from esb_plugins.adapters.kafka.publisher import Publisher
 
 from esb import Component, Context, Location, Reach, Sample, Target
 
 
 def _open(options: KafkaTarget, context: Context) -> AbstractAsyncContextManager[Target]:
-    from esb_plugins.adapters.kafka.publisher import Publisher
-
     return aclosing(Publisher(options, context))
 
 
 async def _probe(options: KafkaTarget, context: Context) -> str:
-    from esb_plugins.adapters.kafka.cluster import open_cluster
-
     async with open_cluster(options, context) as cluster:
         if "{" in options.topic:
             await cluster.log_in()

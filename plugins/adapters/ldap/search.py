@@ -8,6 +8,7 @@ from typing import Any, Final
 import msgspec
 from esb_plugins.adapters.ldap.entries import Values, entry_tree, with_binary_guids
 from esb_plugins.adapters.ldap.options import LdapOptions
+lazy from ldap3.core.exceptions import LDAPInvalidFilterError
 
 from esb import Context, Delivery, Receipt, Rejected, Reply, Unauthorized, Unavailable, open_ldap
 
@@ -143,8 +144,6 @@ class DirectorySearch:
     def _search(
         self, connection: Any, base: str, query: str, scope: str, names: Sequence[str], **paging: Any
     ) -> list[Mapping[str, Any]]:
-        from ldap3.core.exceptions import LDAPInvalidFilterError
-
         try:
             connection.search(base, query, scope, "NEVER", list(names) or ["1.1"], auto_escape=False, **paging)
         except LDAPInvalidFilterError:

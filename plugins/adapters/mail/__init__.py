@@ -16,25 +16,20 @@ from esb_plugins.adapters.mail import imap_source, peers
 from esb_plugins.adapters.mail.options import ImapSource, SmtpSource, SmtpTarget
 from esb_plugins.adapters.mail.shown_mail import list_receivers, mail_builder
 from esb_plugins.file_kit.unpacking import file_fields
+lazy from esb_plugins.adapters.mail import smtp_source, smtp_target
 
 from esb import Component, Context, Location, Sample, Source, Target, hook
 
 
 def open_smtp_target(options: SmtpTarget, context: Context) -> AbstractAsyncContextManager[Target]:
-    from esb_plugins.adapters.mail import smtp_target
-
     return smtp_target.open_target(options, context)
 
 
 async def probe_smtp_target(options: SmtpTarget, context: Context) -> str:
-    from esb_plugins.adapters.mail import smtp_target
-
     return await smtp_target.probe(options, context)
 
 
 def open_smtp_source(options: SmtpSource, context: Context) -> AbstractAsyncContextManager[Source]:
-    from esb_plugins.adapters.mail import smtp_source
-
     return smtp_source.open_source(options, context)
 
 

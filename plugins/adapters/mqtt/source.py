@@ -5,7 +5,7 @@ import logging
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING, Final
+from typing import Final
 from uuid import uuid4
 
 from esb_plugins.adapters.broker_headers import LINE_BREAKS, TEXT, as_bytes, source_properties, valid_media_type
@@ -16,6 +16,7 @@ from esb_plugins.adapters.mqtt.peers import source_peer
 from esb_plugins.adapters.mqtt.topics import filter_fault
 from msgspec import Struct
 from msgspec.structs import replace
+lazy from esb_plugins.adapters.mqtt.client import Client, open_client
 
 from esb import (
     BrokerSession,
@@ -43,9 +44,6 @@ _PROPERTIES: Final = {"response-topic": "response_topic", "correlation-data": "c
 )
 
 log = logging.getLogger("esb.mqtt")
-
-if TYPE_CHECKING:
-    from esb_plugins.adapters.mqtt.client import Client
 
 
 # Above these the socket is not read. `prefetch` does not limit messages with QoS 0.
@@ -347,8 +345,6 @@ class Connector:
 
     @asynccontextmanager
     async def connect(self) -> AsyncIterator[Session]:
-        from esb_plugins.adapters.mqtt.client import open_client
-
         options = self._options
         context = self._context
         inbox = Inbox()
@@ -431,8 +427,6 @@ async def _open(options: MqttSource, context: Context) -> AsyncIterator[Consumer
 
 async def _probe(options: MqttSource, context: Context) -> str:
     """Tests the login, under another client id: the source's own id would end its connection."""
-    from esb_plugins.adapters.mqtt.client import open_client
-
     request = ConnectRequest(client_id=options.client_id + uuid4().hex[:12])
     async with open_client(replace(options, will=None), context, request):
         return f"{options.url} takes connections with MQTT {options.version}"

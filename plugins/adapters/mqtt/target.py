@@ -5,7 +5,7 @@ import math
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
 from functools import partial
-from typing import TYPE_CHECKING, Final, Literal
+from typing import Final, Literal
 from uuid import uuid4
 
 from esb_plugins.adapters.broker_headers import add_bus_marks, packing_headers
@@ -19,6 +19,7 @@ from esb_plugins.adapters.outcomes import result_or_raise
 from esb_plugins.adapters.shared_client import SharedClient
 from esb_plugins.cloudevents.bindings import MQTT, data_builder, to_binary
 from msgspec.structs import replace
+lazy from esb_plugins.adapters.mqtt.client import Answer, Client, open_client
 
 from esb import (
     Component,
@@ -43,9 +44,6 @@ from esb import (
     Unavailable,
     quoted,
 )
-
-if TYPE_CHECKING:
-    from esb_plugins.adapters.mqtt.client import Answer, Client
 
 NO_SUBSCRIBERS: Final = 0x10
 TOO_MUCH: Final = (0x96, 0x97)
@@ -77,8 +75,6 @@ class MqttTarget(BrokerOptions, frozen=True, kw_only=True):
 
 @asynccontextmanager
 async def _connect(options: MqttTarget, context: Context) -> AsyncIterator[Client]:
-    from esb_plugins.adapters.mqtt.client import open_client
-
     async with open_client(options, context, ConnectRequest(client_id=options.client_id + uuid4().hex[:12])) as client:
         if not client.welcome.max_qos or (options.retain and not client.welcome.can_retain):
             lack = "retained messages" if client.welcome.max_qos else "QoS 1, and so acknowledges no message"

@@ -32,6 +32,7 @@ from esb_plugins.adapters.remote_files.session import Login, Refused
 from esb_plugins.file_kit.end_wait import long_wait_warnings
 from esb_plugins.file_kit.target_rules import overwritten_key, path_pattern, path_warnings, waiting_order
 from esb_plugins.file_kit.unpacking import file_fields
+lazy from esb_plugins.adapters.remote_files import ftp, ftp_peer, sftp, sftp_peer, smb, smb_peer
 
 from esb import (
     Component,
@@ -63,15 +64,9 @@ def _server(protocol: str, folder: Path, on_rename: OnRename) -> AbstractAsyncCo
     """Serves the subfolder `server`, and yields the options that lead to it."""
     (folder / "server").mkdir()
     if protocol == "sftp":
-        from esb_plugins.adapters.remote_files import sftp_peer
-
         return sftp_peer.serve(folder / "server", on_rename)
     if protocol == "smb":
-        from esb_plugins.adapters.remote_files import smb_peer
-
         return smb_peer.serve(folder / "server", on_rename, bytes.fromhex(SECRET.partition(":")[2]))
-    from esb_plugins.adapters.remote_files import ftp_peer
-
     return ftp_peer.serve(folder / "server", on_rename)
 
 
@@ -116,15 +111,9 @@ async def log_in(options: ServerOptions, context: Context) -> Login:
 def _import_login(options: ServerOptions, context: Context) -> Callable[[], Awaitable[Login]]:
     """Imports the module of the protocol, and returns its login call."""
     if isinstance(options, SftpOptions):
-        from esb_plugins.adapters.remote_files import sftp
-
         return partial(sftp.log_in, options, context)
     if isinstance(options, SmbOptions):
-        from esb_plugins.adapters.remote_files import smb
-
         return partial(smb.log_in, options, context)
-    from esb_plugins.adapters.remote_files import ftp
-
     assert isinstance(options, FtpOptions)
     return partial(ftp.log_in, options, context)
 
@@ -195,8 +184,6 @@ def _example(section: str) -> str:
 
 def _check_secret(secret: Secret, options: ServerOptions, context: Context) -> None:
     if isinstance(options, SftpOptions) and secret == options.key:
-        from esb_plugins.adapters.remote_files import sftp
-
         sftp.check_key(secret, options.passphrase, context)
 
 

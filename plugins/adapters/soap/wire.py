@@ -32,6 +32,7 @@ from esb_plugins.adapters.soap.security import Security, read_security, security
 from esb_plugins.formats.xml.parser import Element, Parser, to_utf8
 from lxml import etree
 from msgspec.structs import replace
+lazy from esb_plugins.adapters.soap import signature
 
 from esb import ContentType, Context, DecodeError, OptionError, Unavailable, install_hint
 
@@ -150,8 +151,6 @@ class Wire:
         """Raises OptionError unless the certificates can be read, and the key belongs to ours."""
         try:
             for file in self._trusted:
-                from esb_plugins.adapters.soap import signature
-
                 signature.read_certificate(file)
         except Unavailable as error:
             raise OptionError("trust", str(error)) from error
@@ -193,8 +192,6 @@ class Wire:
             binary = find_attachments(envelope.body, options.mtom)
             if options.sign is not None:
                 password = "" if options.sign.password is None else context.secret(options.sign.password)
-                from esb_plugins.adapters.soap import signature
-
                 signature.sign(envelope, options.sign, context.folder, password)
             attachments = [*extract_attachments(binary), *attachments]
             xml = etree.tostring(envelope.root, encoding="utf-8", xml_declaration=not options.mtom)
@@ -220,8 +217,6 @@ class Wire:
         self, envelope: SoapEnvelope, files: Sequence[Path], *, allow_sha1: bool
     ) -> tuple[str, Sequence[Element]]:
         security = read_security(envelope, self._context.clock.now(), float(self._options.tolerance))
-        from esb_plugins.adapters.soap import signature
-
         file, signed = signature.verify(envelope, security, files, allow_sha1=allow_sha1)
         return file.stem, signed
 

@@ -38,6 +38,14 @@ from esb_plugins.adapters.sql.options import (
 from esb_plugins.adapters.sql.row_keys import accumulates, has_unknown_key, overwrites
 from esb_plugins.adapters.sql.statement_columns import queried_table_of, table_of
 from msgspec.structs import astuple
+lazy from esb_plugins.adapters.sql.lists import ListTarget
+lazy from esb_plugins.adapters.sql.peers import outbox_table, scripted_server
+lazy from esb_plugins.adapters.sql.probe import probe_database
+lazy from esb_plugins.adapters.sql.reading.export import Export
+lazy from esb_plugins.adapters.sql.reading.position import describe_position
+lazy from esb_plugins.adapters.sql.row_writers import field_parameters
+lazy from esb_plugins.adapters.sql.source import RowSource
+lazy from esb_plugins.adapters.sql.target import RowTarget, TableTarget
 
 from esb import Component, Context, Location, Reach, Remote, Sample, Script, Source, SourcePeer, Target, Trait, hook
 
@@ -45,9 +53,6 @@ from esb import Component, Context, Location, Reach, Remote, Sample, Script, Sou
 @asynccontextmanager
 async def open_source(options: SqlSource, context: Context) -> AsyncIterator[Source]:
     """Opens the source that the options ask for: a reader of new rows, or a scheduled export."""
-    from esb_plugins.adapters.sql.reading.export import Export
-    from esb_plugins.adapters.sql.source import RowSource
-
     check_source(options)
     options = with_plain_names(options)
     if options.export is None:
@@ -60,9 +65,6 @@ async def open_source(options: SqlSource, context: Context) -> AsyncIterator[Sou
 @asynccontextmanager
 async def open_target(options: SqlTarget, context: Context) -> AsyncIterator[Target]:
     """Opens the target that the options ask for: for a statement or procedure, a table, or whole lists."""
-    from esb_plugins.adapters.sql.lists import ListTarget
-    from esb_plugins.adapters.sql.target import RowTarget, TableTarget
-
     check_target(options)
     options = with_plain_names(options)
     target = (RowTarget if options.table is None else ListTarget if options.replace else TableTarget)(options, context)
@@ -73,22 +75,16 @@ async def open_target(options: SqlTarget, context: Context) -> AsyncIterator[Tar
 def check_export(options: SqlSource, context: Context) -> None:
     """Checks the schedule and the CSV options of an export, which can be checked only with a context."""
     if options.export is not None:
-        from esb_plugins.adapters.sql.reading.export import Export
-
         Export(options, context)
 
 
 async def probe(options: SqlSource | SqlTarget, context: Context) -> str:
     """Connects to the database as a test, and returns a text about the result."""
-    from esb_plugins.adapters.sql.probe import probe_database
-
     return await probe_database(with_plain_names(options), context)
 
 
 def position(options: SqlSource, checkpoint: bytes | None, reset: bytes | None) -> Mapping[str, str]:
     """Describes the saved reading position of a source for the operator."""
-    from esb_plugins.adapters.sql.reading.position import describe_position
-
     return describe_position(with_plain_names(options), checkpoint, reset)
 
 
@@ -101,15 +97,11 @@ def source_traits(options: SqlSource) -> list[Trait]:
 
 def source_peer(folder: Path) -> AbstractAsyncContextManager[SourcePeer]:
     """Opens the SQLite outbox table from which the source reads in `esb plugin check`."""
-    from esb_plugins.adapters.sql.peers import outbox_table
-
     return outbox_table(folder)
 
 
 def target_peer(script: Script) -> AbstractAsyncContextManager[Mapping[str, Any]]:
     """Starts the mock MariaDB server to which the target writes in `esb plugin check`."""
-    from esb_plugins.adapters.sql.peers import scripted_server
-
     return scripted_server(script)
 
 
@@ -184,8 +176,6 @@ def _body_fields(options: SqlTarget) -> Iterable[str]:
 
     The columns of a `table` need no such list: the target finds them in any letter case itself.
     """
-    from esb_plugins.adapters.sql.row_writers import field_parameters
-
     return field_parameters(options)
 
 

@@ -7,7 +7,7 @@ import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing, asynccontextmanager
 from itertools import groupby
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from esb_plugins.adapters.sql import SOURCE, calls_of, probe, reach_of
 from esb_plugins.adapters.sql.address import Kind, kind_of, split_password
@@ -15,11 +15,11 @@ from esb_plugins.adapters.sql.options import SqlLookup, check_database, driver_o
 from esb_plugins.adapters.sql.statements import tokens_of, without_end, words_of
 from esb_plugins.adapters.sql.zones import zones_of
 from msgspec.structs import replace
+lazy from esb_plugins.adapters.sql.database import Database, Rows
+lazy from esb_plugins.adapters.sql.pooling import Connections
+lazy from esb_plugins.adapters.sql.table_changes import run_if_any
 
 from esb import Component, Context, OptionError, Reach, Remote, Unavailable
-
-if TYPE_CHECKING:
-    from esb_plugins.adapters.sql.database import Database, Rows
 
 QUERY_TIMEOUT_S: Final = 30.0
 """The longest time in which a server must give all rows. An SQLite file has no limit."""
@@ -59,9 +59,6 @@ async def open_lookup(options: SqlLookup, context: Context) -> AsyncIterator[Asy
 
     The transaction is never committed. Raises OptionError and DeliveryError.
     """
-    from esb_plugins.adapters.sql.pooling import Connections
-    from esb_plugins.adapters.sql.table_changes import run_if_any
-
     options = _with_login(options)
     limit_s = None if kind_of(options.sql) == "sqlite" else QUERY_TIMEOUT_S
     try:

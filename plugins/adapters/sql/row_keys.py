@@ -13,6 +13,7 @@ from esb_plugins.adapters.sql.options import SqlTarget, names_of, scope_of, with
 from esb_plugins.adapters.sql.statement_columns import statement_key, table_of
 from esb_plugins.adapters.sql.statements import tokens_of, words_of
 from msgspec import Struct
+lazy from esb_plugins.adapters.sql.list_bodies import ListReader
 
 from esb import Rejected, column_key
 
@@ -69,8 +70,6 @@ class ListKey(RowKey, frozen=True):
 
         These keys begin with capitals, so they differ from all keys of rows.
         """
-        from esb_plugins.adapters.sql.list_bodies import ListReader
-
         if not self.scope:
             return {"ALL"}
         reader = ListReader(_decode_any, takes_row=True)

@@ -16,6 +16,7 @@ from esb_plugins.adapters.sql.reading.marked_rows import MarkedRows, hand_over
 from esb_plugins.adapters.sql.reading.pages import QUERY_TIMEOUT_S, in_time
 from esb_plugins.adapters.sql.reading.position import read_position
 from msgspec.structs import replace
+lazy from esb_plugins.adapters.sql.drivers.postgresql import Postgresql
 
 from esb import (
     Accept,
@@ -164,8 +165,6 @@ class RowSource:
         if self._options.table is not None and self._options.growing is None:
             await in_time(database.columns(self._options.table))  # refuses a table without transactions
         if self._options.listen is not None:
-            from esb_plugins.adapters.sql.drivers.postgresql import Postgresql
-
             assert isinstance(database, Postgresql)
             if database.is_pooled:
                 async with self.connections.fresh() as other:

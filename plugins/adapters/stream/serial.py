@@ -14,6 +14,8 @@ from esb_plugins.adapters.stream.receiving import Intake
 from esb_plugins.adapters.stream.sending import OnNak, StreamTarget
 from esb_plugins.adapters.stream.tcp import SAMPLE_BODY
 from msgspec.structs import replace
+lazy from esb_plugins.adapters.stream.serial_line import SerialLine, check_device
+lazy from esb_plugins.adapters.stream.serial_peers import source_peer, target_peer
 
 from esb import (
     Component,
@@ -58,8 +60,6 @@ class SerialTargetOptions(LineOptions, frozen=True, kw_only=True):
 
 @asynccontextmanager
 async def _open_source(options: SerialSourceOptions, context: Context) -> AsyncIterator[Source]:
-    from esb_plugins.adapters.stream.serial_line import SerialLine
-
     dialect = options.dialect()
     frames = replace(
         dialect.frames, limit=int(options.max_body), limit_option="max_body", patience=float(options.frame_timeout)
@@ -76,8 +76,6 @@ async def _open_source(options: SerialSourceOptions, context: Context) -> AsyncI
 
 @asynccontextmanager
 async def _open_pool(options: SerialTargetOptions, context: Context) -> AsyncIterator[ConnectionPool]:
-    from esb_plugins.adapters.stream.serial_line import SerialLine
-
     frames = replace(options.dialect().frames, limit=int(options.max_reply), limit_option="max_reply")
     single = PoolOptions(address=options.device, connections=1, idle_timeout=options.idle_timeout)
     async with (
@@ -89,8 +87,6 @@ async def _open_pool(options: SerialTargetOptions, context: Context) -> AsyncIte
 
 @asynccontextmanager
 async def _open_target(options: SerialTargetOptions, context: Context) -> AsyncIterator[StreamTarget | AstmTarget]:
-    from esb_plugins.adapters.stream.serial_line import SerialLine
-
     if (dialect := options.dialect()).astm:
         shared = await Line.of(context, str(context.folder / options.device))
         async with SerialLine(options, dialect.frames, context.folder) as line:
@@ -107,20 +103,14 @@ async def _probe(options: SerialTargetOptions, context: Context) -> str:
 
     It does not open the line: the running target may have it, and some devices restart when it is opened.
     """
-    from esb_plugins.adapters.stream.serial_line import check_device
-
     return await context.thread(check_device, context.folder / options.device)  # type: ignore[no-any-return]
 
 
 def _source_peer(folder: Path) -> AbstractAsyncContextManager[SourcePeer]:
-    from esb_plugins.adapters.stream.serial_peers import source_peer
-
     return source_peer()
 
 
 def _target_peer(script: Script) -> AbstractAsyncContextManager[Mapping[str, Any]]:
-    from esb_plugins.adapters.stream.serial_peers import target_peer
-
     return target_peer(script)
 
 

@@ -9,14 +9,13 @@ from pathlib import Path
 from typing import Any
 
 from esb_plugins.formats.avro.options import Options
+lazy from esb_plugins.formats.avro.codec import AvroCodec
+lazy from esb_plugins.formats.avro.schemas import parse_schema, prepare_reading, with_references
 
 from esb import Codec, Component, Context, OptionError, RegistryFraming, Sample, hook
 
 
 def open_codec(options: Options, context: Context) -> AbstractAsyncContextManager[Codec]:
-    from esb_plugins.formats.avro.codec import AvroCodec
-    from esb_plugins.formats.avro.schemas import parse_schema, prepare_reading, with_references
-
     options.check(is_framed=options.framing == "registry")
     if options.schema is None and options.framing in ("record", "object"):
         raise OptionError("framing", "a single record does not contain its schema", "add schema", code="E386")

@@ -10,6 +10,7 @@ from typing import IO, Any, Final, NoReturn, Protocol, cast
 
 import fastavro
 from esb_plugins.formats.avro.schemas import InvalidSchema, parse_reading_schema, parse_schema
+lazy from cramjam import snappy
 
 from esb import DecodeError
 
@@ -119,8 +120,6 @@ def _unpack_block(codec: str, data: bytes) -> bytes | None:
 
 
 def _unpack_snappy(data: bytes) -> bytes:
-    from cramjam import snappy  # needed only for files with this compression
-
     length = shift = 0
     for byte in data[:5]:  # the unpacked length comes first
         length |= (byte & 127) << shift

@@ -9,13 +9,12 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any
 
 from esb_plugins.formats.copybook.options import Options
+lazy from esb_plugins.formats.copybook.codec import load_codec
 
 from esb import Codec, Component, Context, Reach, Sample, hook
 
 
 def open_codec(options: Options, context: Context) -> AbstractAsyncContextManager[Codec]:
-    from esb_plugins.formats.copybook.codec import load_codec
-
     return nullcontext(load_codec(options, context))
 
 

@@ -28,6 +28,8 @@ from esb_plugins.formats.hl7.trees import ENVELOPE, MESSAGES, POSITION, TreeBuil
 from esb_plugins.formats.hl7.writer import Writer, write_segment
 from esb_plugins.formats.limits import check_size
 from msgspec import Struct
+lazy from esb_plugins.formats.hl7.xml_form import read_xml, write_xml
+lazy from hl7apy.v2_5_1 import SEGMENTS
 
 from esb import (
     BadPart,
@@ -59,8 +61,6 @@ _SINGLE_TYPES = frozenset(("ST", "TX", "FT", "ID", "IS", "NM", "SI", "DT", "TM",
 @lru_cache(1024)
 def _definition(segment: str, number: str) -> tuple[str, bool]:
     """The data type of a field, "" when it is not known, and whether it can repeat."""
-    from hl7apy.v2_5_1 import SEGMENTS
-
     for name, (_, _, data_type, *_), (_, most), _ in SEGMENTS.get(segment, ("", ()))[1]:
         if name == f"{segment}_{number}":
             return data_type, most not in (0, 1)
@@ -258,8 +258,6 @@ class Hl7Codec:
         self._build: TreeBuilder = grouped_tree if options.groups else message_tree
         self._only_cr = options.newline == "\r"
         if self._is_xml:
-            from esb_plugins.formats.hl7.xml_form import read_xml, write_xml
-
             self._read_xml = read_xml
             self._write_xml = write_xml
         self._charsets = Charsets(str(options.encoding or "utf-8").removesuffix("-sig"), options.use_msh_18)

@@ -11,6 +11,7 @@ from functools import cache, lru_cache
 from typing import Any, Final
 
 from esb_plugins.formats.hl7.trees import REPEATING
+lazy import hl7apy
 
 DEFAULT_VERSION: Final = "2.5.1"
 LAST_VERSION: Final = "2.8.2"
@@ -232,8 +233,6 @@ def _find_structure(version: str, code: str, event: str, stated: str) -> tuple[s
 
 def definitions_of(version: str) -> Any:
     """The module of hl7apy with the definitions of a version."""
-    import hl7apy
-
     return hl7apy.load_library(version)
 
 

@@ -8,6 +8,7 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any
 
 from esb_plugins.formats.protobuf.options import Options
+lazy from esb_plugins.formats.protobuf.codec import ProtobufCodec
 
 from esb import Codec, Component, Context, OptionError, Sample, TreeRules, hook
 
@@ -20,8 +21,6 @@ def check_options(options: Options) -> None:
 
 
 def open_codec(options: Options, context: Context) -> AbstractAsyncContextManager[Codec]:
-    from esb_plugins.formats.protobuf.codec import ProtobufCodec
-
     check_options(options)
     return nullcontext(ProtobufCodec(options, context))
 

@@ -3,6 +3,7 @@
 import re
 from collections.abc import Callable, Mapping
 from typing import Final
+lazy from xml.parsers import expat
 
 from esb_plugins.formats.xml.tree_keys import XSI
 from esb_plugins.formats.xml.written_names import format_declaration
@@ -75,8 +76,6 @@ class _PrefixScan:
         self._scope: list[str | None] = ["xml"]
         self._path: list[str] = []
         if root:
-            from xml.parsers import expat
-
             parser = expat.ParserCreate(namespace_separator=" ")
             parser.buffer_text = True
             parser.StartNamespaceDeclHandler = self._on_declaration

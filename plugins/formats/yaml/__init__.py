@@ -8,11 +8,13 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractAsyncContextManager, nullcontext
 from itertools import repeat
-from typing import TYPE_CHECKING, Any, Final, Literal
+from typing import Any, Final, Literal
 
 from esb_plugins.formats.limits import check_range, check_size
 from esb_plugins.formats.many_documents import list_documents
 from msgspec import Struct
+lazy from esb_plugins.formats.yaml import reader, writer
+lazy from esb_plugins.formats.yaml.reader import Reader
 
 from esb import (
     Component,
@@ -27,9 +29,6 @@ from esb import (
     hook,
     spell_tree,
 )
-
-if TYPE_CHECKING:
-    from esb_plugins.formats.yaml.reader import Reader
 
 MAX_DEPTH: Final = 200
 
@@ -54,8 +53,6 @@ class YamlCodec:
     media_type = "application/yaml"
 
     def __init__(self, options: Options, is_text: Callable[[list[str]], bool] | None = None) -> None:
-        from esb_plugins.formats.yaml import reader, writer
-
         self._options = options
         self._is_text = is_text
         self._open_reader = reader.Reader

@@ -6,6 +6,8 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
+lazy from esb_plugins.formats.hl7.separators import STANDARD_MARKS, separators_of
+
 from esb import Codec, Optional, ValueWriter, element_text, encode_limited
 
 _NOT_IN_XML: Final = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ufffe\uffff]")
@@ -137,8 +139,6 @@ class Hl7:
     escapes = r"\\[FSTRE]\\"
 
     def __init__(self, template: str, encoding: str) -> None:
-        from esb_plugins.formats.hl7.separators import STANDARD_MARKS, separators_of
-
         header = _HL7_HEADER.match(template)
         field, marks = ("|", STANDARD_MARKS) if header is None else header.groups()
         self._separators = separators_of(field, marks, encoding)

@@ -11,13 +11,16 @@ import os
 import zlib
 from collections.abc import Callable, Iterator
 from io import BufferedReader, RawIOBase
-from typing import TYPE_CHECKING, Final
+from typing import Final
+
+lazy from _typeshed import WriteableBuffer
+lazy from cryptography.exceptions import InvalidTag
+lazy from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+lazy from cryptography.hazmat.primitives.hashes import SHA256
+lazy from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from esb.keys import Key
 from esb.message.cipher import BYTES_MARK, BYTES_PREFIX
-
-if TYPE_CHECKING:
-    from _typeshed import WriteableBuffer
 
 CHUNK_BYTES: Final = 65_536
 TAG_BYTES: Final = 16
@@ -37,9 +40,6 @@ def _nonce(number: int, *, is_last: bool) -> bytes:
 
 
 def _file_key(key: Key, header: bytes, name: str) -> bytes:
-    from cryptography.hazmat.primitives.hashes import SHA256
-    from cryptography.hazmat.primitives.kdf.hkdf import HKDF
-
     return HKDF(SHA256(), 32, salt=header, info=name.encode()).derive(key.derive("body files"))
 
 
@@ -47,8 +47,6 @@ class Encryptor:
     """Encrypts one body, piece by piece, into the bytes of its file."""
 
     def __init__(self, key: Key, name: str) -> None:
-        from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-
         self.header = BYTES_MARK + bytes.fromhex(key.id) + os.urandom(SALT_BYTES)
         self._gcm = AESGCM(_file_key(key, self.header, name))
         self._crc = zlib.crc32(name.encode() + self.header)
@@ -83,9 +81,6 @@ class Decryptor(RawIOBase):
     def __init__(
         self, file: BufferedReader, key: Key, header: bytes, name: str, damaged: Callable[[], Exception]
     ) -> None:
-        from cryptography.exceptions import InvalidTag
-        from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-
         self._file = file
         self._gcm = AESGCM(_file_key(key, header, name))
         self._invalid = InvalidTag

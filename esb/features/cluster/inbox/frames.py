@@ -5,7 +5,7 @@ queue, and the answers, which are control messages.
 import asyncio
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING, Final, Literal
+from typing import Final, Literal
 from uuid import uuid4
 
 import msgspec
@@ -18,9 +18,7 @@ from esb.features.cluster.forwarded_messages import AcceptResult, ForwardedMessa
 from esb.features.cluster.rabbitmq.interfaces import ControlMessage, FrameRejected, Unconfirmed
 from esb.features.cluster.rabbitmq.wire_format import decode_versioned
 from esb.features.cluster.store.deposits import Ticket
-
-if TYPE_CHECKING:
-    from esb.features.cluster.nodes.group_node import GroupNode
+lazy from esb.features.cluster.nodes.group_node import GroupNode
 
 VERSION: Final = 1
 MEDIA_TYPE: Final = "application/vnd.esb.inbox+msgpack"

@@ -7,7 +7,7 @@ route. This delivery passes through the partition queue of the key like any othe
 import asyncio
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 from msgspec import Struct
@@ -30,12 +30,11 @@ from esb.features.cluster.rabbitmq.interfaces import ReceivedFrame
 from esb.features.cluster.rabbitmq.topology import PartitionedQueue
 from esb.plugin.remote_steps import Answer
 from esb.plugin.targets import Receipt
+lazy from esb.features.cluster.nodes.key_partitions import KeyPartitions
 
 _ANSWER = "INSERT INTO answer (message, step, target, about, data) VALUES (?, ?, ?, ?, ?)"
 _KNOWN = f"SELECT b.sha256 FROM message m LEFT JOIN body b ON b.id = m.body WHERE m.id = {ROW_OF_UID}"
 
-if TYPE_CHECKING:
-    from esb.features.cluster.nodes.key_partitions import KeyPartitions
 
 MAX_RELEASE_CHECKS = 40
 """Checks of whether received deliveries have ended, before releasing a partition is given up."""

@@ -32,6 +32,7 @@ from esb.errors import EsbError
 from esb.features.drafts.draft import ConfigDraft
 from esb.features.erasure.store.content_search import ContentMatch, ContentSearch, is_binary, pieces_of
 from esb.message.csv.joined_rows import ORIGINALS_KEY, UNSTORED_KEY
+lazy from esb.features.cluster.rabbitmq.encrypted_frames import FrameCipher
 
 ROWS_PER_STEP: Final = 200
 MAX_EXAMPLES: Final = 10
@@ -357,8 +358,6 @@ def search_file(content: ContentSearch, path: Path) -> ContentMatch:
 
     Raises OSError, and EsbError when it cannot be decrypted.
     """
-    from esb.features.cluster.rabbitmq.encrypted_frames import FrameCipher
-
     if path.parent.name == DEAD_FRAMES_FOLDER:
         frame = FrameCipher(find_cipher(path)).open(read_sealed(path))
         return content.search_cell(frame.data) if frame.is_whole else ContentMatch.UNREADABLE

@@ -5,7 +5,7 @@ import shlex
 from collections.abc import Mapping, Sequence
 from datetime import datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
 
@@ -32,10 +32,8 @@ from esb.features.replay.again.report import (
 from esb.features.replay.commands import follow_replay, has_interrupted, print_progress
 from esb.features.replay.defaults import ReplayOptions
 from esb.redaction import printable
-
-if TYPE_CHECKING:
-    from esb.admin.messages.message_view import MessageList
-    from esb.features.replay.handlers import ReplayJson, ReplayStarted
+lazy from esb.admin.messages.message_view import MessageList
+lazy from esb.features.replay.handlers import ReplayJson, ReplayStarted
 
 MAX_SHOWN: Final = 20
 MAX_IN_JSON: Final = 10_000

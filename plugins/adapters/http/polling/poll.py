@@ -10,6 +10,12 @@ from typing import Final
 from esb_plugins.adapters.http.peers import poll_peer
 from esb_plugins.adapters.http.polling.poll_options import HttpPoll, check_options
 from esb_plugins.adapters.http.polling.poll_request import body_warnings
+lazy from esb_plugins.adapters.http.client import Client, post_form
+lazy from esb_plugins.adapters.http.client_settings import read_settings
+lazy from esb_plugins.adapters.http.polling.poll_position import describe_position
+lazy from esb_plugins.adapters.http.polling.poll_rounds import PollRounds
+lazy from esb_plugins.adapters.http.session import open_session
+lazy from esb_plugins.adapters.http.source_client import SourceClient
 
 from esb import Component, Context, Reach, Remote, Sample, Source, Trait
 
@@ -17,12 +23,6 @@ from esb import Component, Context, Reach, Remote, Sample, Source, Trait
 @asynccontextmanager
 async def open_source(options: HttpPoll, context: Context) -> AsyncIterator[Source]:
     """Opens the source with two clients: one for the API, and one without logins for redirects to other servers."""
-    from esb_plugins.adapters.http.client import Client, post_form
-    from esb_plugins.adapters.http.client_settings import read_settings
-    from esb_plugins.adapters.http.polling.poll_rounds import PollRounds
-    from esb_plugins.adapters.http.session import open_session
-    from esb_plugins.adapters.http.source_client import SourceClient
-
     check_options(options)
     settings = read_settings(options, context)
     async with Client(settings) as client, Client(settings.for_strangers()) as plain:
@@ -37,8 +37,6 @@ async def open_source(options: HttpPoll, context: Context) -> AsyncIterator[Sour
 
 
 def _describe_position(options: HttpPoll, checkpoint: bytes | None, reset: bytes | None) -> dict[str, str]:
-    from esb_plugins.adapters.http.polling.poll_position import describe_position
-
     return describe_position(options, checkpoint, reset)
 
 

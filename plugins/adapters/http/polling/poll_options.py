@@ -9,6 +9,7 @@ from esb_plugins.adapters.http.polling.poll_window import WindowOptions, first_w
 from esb_plugins.steps.page_numbers import page_number
 from esb_plugins.steps.paging import check_paging, page_field
 from msgspec import Struct
+lazy from esb_plugins.adapters.http.body_secrets import check_fields
 
 from esb import Expression, HeaderTemplate, OptionError, Secret, Size, Template, UrlTemplate
 
@@ -117,8 +118,6 @@ def check_options(options: HttpPoll) -> None:
 def _check_body(options: HttpPoll) -> None:
     """Raises OptionError if the method, `body`, `secrets` and `page` do not fit together."""
     if options.secrets:
-        from esb_plugins.adapters.http.body_secrets import check_fields  # loads the client
-
         check_fields(options.secrets)
     if (options.body is not None or options.secrets) and not options.is_post:
         raise OptionError("body" if options.body else "secrets", "a GET has no body", 'write poll = "POST https://..."')
