@@ -8,18 +8,15 @@ from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, nullcontext
 from functools import cache
 from importlib import import_module
-from typing import ParamSpec, TypeVar, cast
+from typing import cast
 
 import pluggy
-
-P = ParamSpec("P")
-R = TypeVar("R")
 
 hook = pluggy.HookimplMarker("esb_features")
 hook_spec = pluggy.HookspecMarker("esb_features")
 
 
-def call_hook(spec: Callable[P, R | None], /, *args: P.args, **kwargs: P.kwargs) -> list[R]:
+def call_hook[**P, R](spec: Callable[P, R | None], /, *args: P.args, **kwargs: P.kwargs) -> list[R]:
     """Calls all implementations of a hook, and returns their results that are not None.
 
     The result of the admin API comes first, and the others follow in the order of `FEATURES`. Pass each argument by
@@ -30,7 +27,7 @@ def call_hook(spec: Callable[P, R | None], /, *args: P.args, **kwargs: P.kwargs)
     return results
 
 
-async def enter_hook(
+async def enter_hook[R](
     spec: Callable[[R], AbstractAsyncContextManager[None] | None], argument: R, stack: AsyncExitStack
 ) -> None:
     """Calls all implementations of a hook, and enters the context manager of each in `stack` before it calls the

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from time import time
-from typing import Any, TypeVar
+from typing import Any
 
 from esb.admin.access.redactor import Redactor, open_redactor
 from esb.admin.messages.backlog import Backlog
@@ -17,8 +17,6 @@ from esb.config.model import Config
 from esb.engine.bus import Bus
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.message.part_names import Names
-
-T = TypeVar("T")
 
 
 class ControlBus:
@@ -60,7 +58,7 @@ class ControlBus:
         """The backlog by the current configuration."""
         return Backlog(self.config, self.access, self.bus)
 
-    async def remember(self, name: str, build: Callable[[], Awaitable[T]]) -> T:
+    async def remember[T](self, name: str, build: Callable[[], Awaitable[T]]) -> T:
         """The result of `build`, cached until the configuration changes. Callers must not change it."""
         if self._remembered[0] is not self.config:
             self._remembered = (self.config, {})
@@ -107,7 +105,7 @@ class ControlBus:
         """Writes the action of an operator to the journal."""
         await self.access.commit(lambda transaction: log_action(transaction, action, object))
 
-    def find_part(self, kind: type[T]) -> T | None:
+    def find_part[T](self, kind: type[T]) -> T | None:
         """A part of the bus; None where the bus is stopped or has no such part."""
         return None if self.bus is None else self.bus.parts.find(kind)
 

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from functools import partial
 from math import inf
 from pathlib import Path
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -26,8 +26,6 @@ from esb.engine.store.store import Store
 from esb.errors import BodyDamaged
 from esb.message.bodies.readable import cut_bytes
 
-T = TypeVar("T")
-
 BEGINNING_BYTES = 64_000
 """Bytes of a body in a file that are searched for hidden values, unless a caller asks for more."""
 
@@ -35,7 +33,7 @@ BEGINNING_BYTES = 64_000
 class Query(Protocol):
     """Runs a query function and returns its result."""
 
-    async def __call__(self, call: Callable[..., T], /, *arguments: Any, **options: Any) -> T: ...
+    async def __call__[T](self, call: Callable[..., T], /, *arguments: Any, **options: Any) -> T: ...
 
 
 class StoreAccess(Struct, frozen=True, kw_only=True):
@@ -52,7 +50,7 @@ class StoreAccess(Struct, frozen=True, kw_only=True):
     backup: Callable[[Path], Awaitable[None]] | None = None
     store: Store | None = None
 
-    async def commit(self, change: Callable[[Transaction], T]) -> T:
+    async def commit[T](self, change: Callable[[Transaction], T]) -> T:
         """Runs one transaction and returns its result when it is on disk. Raises BusNotRunning when the store is
         read-only."""
         if self.act is None:
@@ -93,7 +91,7 @@ def query_on_rows(run: Run, divide_part: Divide) -> Query:
     It divides a part of many rows when a function asks for one of them.
     """
 
-    async def query(call: Callable[..., T], /, *arguments: Any, **options: Any) -> T:
+    async def query[T](call: Callable[..., T], /, *arguments: Any, **options: Any) -> T:
         return await run_on_rows(run, divide_part, lambda db: call(db, *arguments, **options))
 
     return query
@@ -125,7 +123,7 @@ def open_read_access(data: Path, seconds: float = 30.0) -> Iterator[StoreAccess]
 def _access_by(reader: StoreReader, data: Path) -> StoreAccess:
     bodies = BodyFiles(data / "bodies", durable=True)
 
-    async def run(call: Callable[[sqlite3.Connection], T]) -> T:
+    async def run[T](call: Callable[[sqlite3.Connection], T]) -> T:
         return reader.query(call)
 
     async def divide_part(part: int) -> None:

@@ -5,7 +5,7 @@ import time
 from collections.abc import Mapping
 from contextlib import suppress
 from datetime import UTC, datetime, tzinfo
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 import click
 
@@ -21,7 +21,6 @@ _TIME_FIELDS: Final = frozenset(
 ) | {"started", "next_run", "last_hour"}
 _SENDER_FIELDS: Final = frozenset(("keys", "headers", "source", "trace", "decision", "values", "said"))
 """Parts of a response with the data of senders and targets, which is shown as it is."""
-T = TypeVar("T")
 
 
 def read_typed_times(request: Mapping[str, Any], config: BusConfig) -> dict[str, Any]:
@@ -61,7 +60,7 @@ def read_typed_time(text: str, config: BusConfig) -> str:
     return moment.isoformat()
 
 
-def with_local_times(response: T) -> T:
+def with_local_times[T](response: T) -> T:
     """The response with its times in the zone of the current command."""
     return cast(T, _convert(response, "", current_zone()))
 

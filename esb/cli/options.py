@@ -3,17 +3,15 @@
 import os
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
 from esb.config.file_paths import ENVIRONMENT_VARIABLE
 from esb.message.header_lines import parse_header_lines
 
-F = TypeVar("F", bound=Callable[..., Any])
 
-
-def config_option(command: F) -> F:
+def config_option[F: Callable[..., Any]](command: F) -> F:
     """Adds `-f routes.toml --env prod` to a command."""
     file = click.option(
         "-f",
@@ -26,7 +24,7 @@ def config_option(command: F) -> F:
     return file(environment_option(command))
 
 
-def environment_option(command: F) -> F:
+def environment_option[F: Callable[..., Any]](command: F) -> F:
     """Adds `--env prod` to a command."""
     return click.option(
         "--env",
@@ -36,7 +34,7 @@ def environment_option(command: F) -> F:
     )(command)
 
 
-def combine_options(*options: Callable[[Any], Any]) -> Callable[[F], F]:
+def combine_options[F: Callable[..., Any]](*options: Callable[[Any], Any]) -> Callable[[F], F]:
     """One decorator for several options and arguments, which the help lists in this order."""
 
     def add(command: F) -> F:
@@ -66,12 +64,12 @@ def _set_environment(context: click.Context, _: click.Parameter, name: str | Non
         os.environ[ENVIRONMENT_VARIABLE] = name
 
 
-def json_option(command: F) -> F:
+def json_option[F: Callable[..., Any]](command: F) -> F:
     """Adds `--json` to a command."""
     return click.option("--json", "as_json", is_flag=True, help="Print JSON.")(command)
 
 
-def table_options(command: F) -> F:
+def table_options[F: Callable[..., Any]](command: F) -> F:
     """Adds `--json` and `--headers` to a command that prints a table."""
     headers = click.option(
         "--headers",
@@ -89,7 +87,7 @@ def _store_headers(context: click.Context, _: click.Parameter, wanted: bool) -> 
         context.meta["esb.headers"] = True
 
 
-def nodes_options(command: F) -> F:
+def nodes_options[F: Callable[..., Any]](command: F) -> F:
     """Adds `--all-nodes --without NODE`."""
     without = click.option(
         "--without",
@@ -108,7 +106,7 @@ def _require_all_nodes(context: click.Context, _: click.Parameter, names: tuple[
     return names
 
 
-def unmask_option(command: F) -> F:
+def unmask_option[F: Callable[..., Any]](command: F) -> F:
     """Adds `--unmask --why REASON`. The command gets the reason as `unmask`, or None when hidden values stay hidden."""
     why = click.option(
         "--why",

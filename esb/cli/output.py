@@ -5,7 +5,7 @@ import re
 import shlex
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -16,9 +16,6 @@ from esb.errors import ConfigError, SecretMissing, StoreError, counted
 from esb.redaction import printable
 lazy from esb.admin.messages.step_view import ExplanationJson, LineJson
 lazy from esb.admin.serializers import TargetWaiting
-
-T = TypeVar("T")
-R = TypeVar("R", bound=Mapping[str, object])
 
 
 class CommandError(click.ClickException):
@@ -55,7 +52,7 @@ def require_known(kind: str, name: str, known: Collection[str]) -> None:
         raise CommandError(f"there is no {kind} {name}. Choose one of {', '.join(known)}", 2)
 
 
-def print_response(response: T, as_json: bool, text: Callable[[T], None]) -> None:
+def print_response[T](response: T, as_json: bool, text: Callable[[T], None]) -> None:
     """Prints a response as JSON, or as text by the given function."""
     if as_json:
         print_json(response)
@@ -63,7 +60,7 @@ def print_response(response: T, as_json: bool, text: Callable[[T], None]) -> Non
         text(with_local_times(response))
 
 
-def print_with_next(response: R, as_json: bool, text: Callable[[R], None]) -> None:
+def print_with_next[R: Mapping[str, object]](response: R, as_json: bool, text: Callable[[R], None]) -> None:
     """Prints a response, and then the next command that it names."""
     print_response(response, as_json, text)
     print_next(response)

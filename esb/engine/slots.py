@@ -4,7 +4,6 @@ Each slot is read once, when the bus, a source or a lane is built. So an empty s
 """
 
 from collections.abc import Callable, Mapping
-from typing import TypeVar
 
 from msgspec import Struct, field
 
@@ -29,8 +28,6 @@ from esb.engine.store.retention import DeleteExpired
 from esb.engine.store.store import Store
 from esb.engine.tasks import Tasks
 
-T = TypeVar("T")
-
 
 class Parts:
     """A registry of the objects that features and the admin API add to a bus. Each is looked up by its class."""
@@ -38,15 +35,15 @@ class Parts:
     def __init__(self) -> None:
         self._parts: dict[type, object] = {}
 
-    def add(self, part: T) -> T:
+    def add[T](self, part: T) -> T:
         self._parts[type(part)] = part
         return part
 
-    def find(self, kind: type[T]) -> T | None:
+    def find[T](self, kind: type[T]) -> T | None:
         part = self._parts.get(kind)
         return part if isinstance(part, kind) else None
 
-    def __getitem__(self, kind: type[T]) -> T:
+    def __getitem__[T](self, kind: type[T]) -> T:
         part = self.find(kind)
         if part is None:
             raise KeyError(kind.__name__)

@@ -10,12 +10,10 @@ from collections import OrderedDict
 from collections.abc import Callable, Hashable, Sequence
 from functools import lru_cache, wraps
 from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
-from typing import Any, Final, Generic, ParamSpec, Protocol, TypeVar, cast
+from typing import Any, Final, ParamSpec, Protocol, TypeVar, cast
 
 MAX_FUNCTION_CACHE_BYTES: Final = 4_000_000
 
-K = TypeVar("K", bound=Hashable)
-V = TypeVar("V")
 P = ParamSpec("P")
 R_co = TypeVar("R_co", covariant=True)
 
@@ -46,7 +44,7 @@ def _list_parts(value: object) -> Sequence[object]:
     return gc.get_referents(value)
 
 
-class SizedCache(Generic[K, V]):
+class SizedCache[K: Hashable, V]:
     """A thread-safe LRU cache that is bounded by its number of entries and by their bytes.
 
     The newest entry stays even if it is larger than `max_bytes`, because its caller is about to use it.
@@ -121,7 +119,7 @@ class CachedFunction(Protocol[P, R_co]):
     def cache_clear(self) -> None: ...
 
 
-def sized_cache(
+def sized_cache[**P, V](
     max_entries: int, max_bytes: int = MAX_FUNCTION_CACHE_BYTES, measure: Callable[[Any], int] = measure_bytes
 ) -> Callable[[Callable[P, V]], CachedFunction[P, V]]:
     """Like `functools.lru_cache`, for a function whose arguments or results can be large.

@@ -8,7 +8,7 @@ import os
 from binascii import a2b_base64, b2a_base64
 from collections.abc import Iterator
 from itertools import count
-from typing import Final, TypeVar
+from typing import Final
 
 lazy from cryptography.exceptions import InvalidTag
 lazy from cryptography.hazmat.primitives.ciphers.aead import AESGCM, AESSIV
@@ -27,9 +27,6 @@ GROUP_END: Final = "."
 NONCE_BYTES: Final = 12
 OVERHEAD_BYTES: Final = BYTES_PREFIX + NONCE_BYTES + 16
 """`seal` makes a value longer by this."""
-
-B = TypeVar("B", bytes, bytes | None)
-S = TypeVar("S", str, str | None)
 
 
 class _Nonces:
@@ -61,19 +58,19 @@ class Cipher:
     key_id = ""
     """The id of the key that seals."""
 
-    def seal(self, value: B, /) -> B:
+    def seal[B: (bytes, bytes | None)](self, value: B, /) -> B:
         """Encrypts bytes with the current key."""
         return value
 
-    def open(self, value: B, /) -> B:
+    def open[B: (bytes, bytes | None)](self, value: B, /) -> B:
         """Decrypts the result of `seal`. Raises StoreCorrupt for a sealed value that was changed."""
         return value
 
-    def seal_text(self, text: S, /) -> S:
+    def seal_text[S: (str, str | None)](self, text: S, /) -> S:
         """Encrypts a text with the current key, and returns the result as a text."""
         return text
 
-    def index(self, text: S, /) -> S:
+    def index[S: (str, str | None)](self, text: S, /) -> S:
         """Encrypts a text deterministically, so that equal texts stay equal and a database can search for them."""
         return text
 
@@ -83,7 +80,7 @@ class Cipher:
         """
         return text
 
-    def open_text(self, text: S, /) -> S:
+    def open_text[S: (str, str | None)](self, text: S, /) -> S:
         """Opens the result of `seal_text` or `index`. Raises StoreCorrupt for one that was changed."""
         return text
 
@@ -130,14 +127,14 @@ class KeyedCipher(Cipher):
         self.keys = keys
         self.key_id = keys.current.id
 
-    def seal(self, value: B, /) -> B:
+    def seal[B: (bytes, bytes | None)](self, value: B, /) -> B:
         if not value:
             return value
         key = self._current
         nonce = next(_NONCES.numbers).to_bytes(NONCE_BYTES)
         return b"".join((key.bytes_prefix, nonce, key.gcm.encrypt(nonce, value, None)))
 
-    def open(self, value: B, /) -> B:
+    def open[B: (bytes, bytes | None)](self, value: B, /) -> B:
         if not value:
             return value
         key = self._for_bytes.get(value[:BYTES_PREFIX])
@@ -148,7 +145,7 @@ class KeyedCipher(Cipher):
         except self._faults:
             raise _changed() from None
 
-    def seal_text(self, text: S, /) -> S:
+    def seal_text[S: (str, str | None)](self, text: S, /) -> S:
         if not text:
             return text
         key = self._current
@@ -156,13 +153,13 @@ class KeyedCipher(Cipher):
         sealed = nonce + key.gcm.encrypt(nonce, text.encode(), None)
         return f"{key.text_prefix}:{b2a_base64(sealed, newline=False).decode()}"
 
-    def index(self, text: S, /) -> S:
+    def index[S: (str, str | None)](self, text: S, /) -> S:
         return self._current.index(text) if text else text
 
     def index_in(self, group: str, text: str, /) -> str:
         return self._current.index(text, group) if text else text
 
-    def open_text(self, text: S, /) -> S:
+    def open_text[S: (str, str | None)](self, text: S, /) -> S:
         if not text:
             return text
         key = self._for_texts.get(text[:TEXT_PREFIX])

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Collection
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -10,10 +10,8 @@ from esb.errors import Rejected
 from esb.message.guesses import WORK, Guess, Work, call_with
 from esb.message.message import Delivery
 
-T = TypeVar("T")
 
-
-def call_before_sending(
+def call_before_sending[T](
     deliveries: Collection[Delivery], call: Callable[..., T], *arguments: Any, can_divide: bool = False
 ) -> T:
     """Calls a function that prepares deliveries, and attributes the guesses that it notes to these deliveries.

@@ -2,15 +2,12 @@
 
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Generic, TypeVar
 
 from esb.errors import DeliveryError, MessageError
 from esb.plugin.sources import Incoming
 
-Item = TypeVar("Item")
 
-
-class BrokerSession(ABC, Generic[Item]):
+class BrokerSession[Item](ABC):
     """One connection to a broker. An item is a message in the form of the broker's library.
 
     A method raises a `DeliveryError` or an `OSError` when the connection has failed; the `Consumer` then opens a new

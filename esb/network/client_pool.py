@@ -9,7 +9,7 @@ import math
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, ExitStack, asynccontextmanager
-from typing import Final, Generic, Literal, TypeVar
+from typing import Final, Literal
 
 from esb.errors import DeliveryError, MaybeSent, Rejected, Throttled, Unauthorized, Unavailable, describe
 from esb.message.message import Delivery
@@ -22,8 +22,6 @@ from esb.plugin.progress import expected_wait
 from esb.plugin.targets import NotAttempted
 from esb.plugin.unsent_attempts import note_client, waiting_unsent
 
-Client = TypeVar("Client")
-
 IDLE_TIMEOUT_S: Final = 60.0
 MAX_AGE_S: Final = 300.0
 """An older client is closed when it comes back. Its address may lead to another server by now."""
@@ -33,7 +31,7 @@ CHECK_TIMEOUT_S: Final = 5.0
 """A client whose ping or reset takes longer is dead."""
 
 
-class Loan(Generic[Client]):
+class Loan[Client]:
     """A borrowed client. `is_new` is true after a login, and `is_same_use` if this use had the client last."""
 
     def __init__(self, client: Client, *, is_new: bool, is_same_use: bool, expires_at: float = math.inf) -> None:
@@ -56,7 +54,7 @@ class Loan(Generic[Client]):
         self._verdict = "dead" if is_dead else "spent"
 
 
-class ClientPool(Generic[Client]):
+class ClientPool[Client]:
     """The connections of one source or target that uses a client library. When one fails, the idle ones are closed too,
     so a restart of the peer costs one retry. Open it with `async with`.
 

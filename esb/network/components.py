@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
-from typing import Any, TypeVar
+from typing import Any
 
 from esb.network.frames import Frames
 from esb.network.options import PoolOptions, PortOptions
@@ -11,11 +11,8 @@ from esb.plugin.component import Component
 from esb.plugin.context import Context
 from esb.plugin.declarations.location import Location
 
-Port = TypeVar("Port", bound=PortOptions)
-Pool = TypeVar("Pool", bound=PoolOptions)
 
-
-def port_source(
+def port_source[Port: PortOptions](
     name: str,
     about: str,
     options: type[Port],
@@ -34,7 +31,7 @@ def port_source(
     return Component(kind="source", name=name, about=about, options=options, open=open, **fields)
 
 
-def pool_target(
+def pool_target[Pool: PoolOptions](
     name: str,
     about: str,
     options: type[Pool],

@@ -4,7 +4,7 @@ import hashlib
 from collections.abc import Callable
 from functools import lru_cache, partial
 from pathlib import PurePosixPath
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 from urllib.parse import urlsplit
 
 import msgspec
@@ -20,7 +20,6 @@ from esb.plugin.declarations.reach import Reach
 from esb.plugin.declarations.remote import Remote
 
 _DEFAULT_FOLDER: Final = "maps/registry"
-T = TypeVar("T")
 
 
 class RegistryOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
@@ -83,7 +82,7 @@ class RegistryOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=T
         return None if self.schema is None else SchemaFiles(context.resource).read(self.schema, kind)
 
 
-class RegistryFraming(Generic[T]):
+class RegistryFraming[T]:
     """Finds the schemas of records, and the id of the schema for writing. `own` is the result of `read_schema`.
 
     `prepare` makes of a schema what the codec reads with, and raises ValueError. It must be a function of a module:

@@ -9,7 +9,7 @@ import threading
 import time
 from collections.abc import Callable, Hashable
 from concurrent.futures import Future, wait
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from esb.errors import DecodeError, NotReady, Throttled, describe
 from esb.message.caches import SizedCache, measure_bytes
@@ -29,7 +29,6 @@ MAX_ASKED_DELAY_S: Final = 60.0
 """The longest wait that the registry can ask for with Retry-After."""
 ABANDON_AFTER_S: Final = 60.0
 """A failing request ends when no message has needed its answer for this time."""
-T = TypeVar("T")
 
 
 class _Refusal(NamedTuple):
@@ -72,7 +71,7 @@ class SchemaCache:
         """Ends the repetition of requests."""
         self._closed.set()
 
-    def get(self, key: Hashable, subject: str, fetch: Callable[[SchemaRegistry], T]) -> T:
+    def get[T](self, key: Hashable, subject: str, fetch: Callable[[SchemaRegistry], T]) -> T:
         """Returns the cached result of `fetch` for a key, and starts fetching it if it is missing.
 
         `subject` names the answer in the status. Raises the DecodeError of `fetch`, and NotReady after any other
@@ -87,7 +86,7 @@ class SchemaCache:
                 wait([error.pending], NotReady.MAX_WAIT_S)
         return self._get_or_request(key, subject, fetch)
 
-    def _get_or_request(self, key: Hashable, subject: str, fetch: Callable[[SchemaRegistry], T]) -> T:
+    def _get_or_request[T](self, key: Hashable, subject: str, fetch: Callable[[SchemaRegistry], T]) -> T:
         with self._lock:
             answer: T | None = self._answers.get(key)
             if answer is not None:

@@ -5,7 +5,7 @@ import threading
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 from urllib.parse import quote
 
 import msgspec
@@ -23,7 +23,6 @@ _MAX_RESPONSE_BYTES: Final = 16_000_000
 _NOT_FOUND: Final = (40401, 40402, 40403)
 """The registry's codes for an unknown subject, version and schema. Any other 404 is that of a proxy or a wrong path."""
 _READ_ONLY: Final = 42205
-T = TypeVar("T")
 
 
 class NotRegistered(Rejected):
@@ -186,7 +185,7 @@ class SchemaRegistry:
             reasons = f": {one_line('; '.join(verdict.messages), 400)}" if verdict.messages else ""
             raise Incompatible(f"the schema is not compatible with the subject {subject}{reasons}")
 
-    def _request(self, kind: type[T], path: str, body: Mapping[str, Any] | None = None) -> T:
+    def _request[T](self, kind: type[T], path: str, body: Mapping[str, Any] | None = None) -> T:
         headers = {"Accept": f"{_MEDIA_TYPE}, application/json", **self._login_headers()}
         data = None if body is None else msgspec.json.encode(body)
         if data is not None:

@@ -13,10 +13,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from pathlib import Path
-from typing import Any, Final, ParamSpec, Protocol, TypeVar
-
-P = ParamSpec("P")
-R = TypeVar("R")
+from typing import Any, Final, Protocol
 
 MAX_GROWTH_KB: Final = 64_000
 """An attempt during which the process has grown by more stays active while it waits: it may hold that memory."""
@@ -30,11 +27,11 @@ class Follower(Protocol):
     The tasks and thread calls of that code are run through it.
     """
 
-    async def follow(self, coroutine: Coroutine[Any, Any, R]) -> R:
+    async def follow[R](self, coroutine: Coroutine[Any, Any, R]) -> R:
         """Awaits a coroutine, and observes when its code runs and when it waits."""
         ...
 
-    def call(self, code: Callable[[], R], /) -> R:
+    def call[R](self, code: Callable[[], R], /) -> R:
         """Runs a function in the current thread, and observes that its code is running meanwhile."""
         ...
 
@@ -54,7 +51,7 @@ class Activity:
         self._lock = threading.Lock()
         self._peak_kb = _read_peak_kb()
 
-    async def watch(self, attempt: Callable[[], Awaitable[R]]) -> R:
+    async def watch[R](self, attempt: Callable[[], Awaitable[R]]) -> R:
         """Runs the attempt and reports its activity.
 
         Nothing is reported afterwards, even if one of its tasks goes on.
@@ -72,11 +69,11 @@ class Activity:
                 self._has_ended = True
                 self._report(False)
 
-    async def follow(self, coroutine: Coroutine[Any, Any, R]) -> R:
+    async def follow[R](self, coroutine: Coroutine[Any, Any, R]) -> R:
         """Awaits a coroutine, and reports the attempt as active whenever that coroutine runs between two waits."""
         return await (coroutine if self._has_ended else step_through(coroutine, self.call))
 
-    def call(self, code: Callable[P, R], /, *arguments: P.args, **options: P.kwargs) -> R:
+    def call[**P, R](self, code: Callable[P, R], /, *arguments: P.args, **options: P.kwargs) -> R:
         """Runs a call, and reports the attempt as active until it returns."""
         self._change_running_count(1)
         try:
@@ -92,7 +89,7 @@ class Activity:
 
 
 @types.coroutine
-def step_through(coroutine: Coroutine[Any, Any, R], call: Callable[[Any, Any], Any]) -> Generator[Any, Any, R]:
+def step_through[R](coroutine: Coroutine[Any, Any, R], call: Callable[[Any, Any], Any]) -> Generator[Any, Any, R]:
     """Awaits a coroutine, and passes each of its resumptions through `call`, so that an observer sees when its code
     runs.
     """
@@ -135,7 +132,7 @@ def _read_peak_kb() -> int:
     return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
 
 
-def as_followed(code: Callable[[], R]) -> Callable[[], R]:
+def as_followed[R](code: Callable[[], R]) -> Callable[[], R]:
     """Wraps a call for another thread, so that the present observer of running code (`Follower`), if any, sees it run
     there.
     """

@@ -12,7 +12,7 @@ from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
 from queue import SimpleQueue
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -35,8 +35,6 @@ Job = tuple[Callable[[], Any], Future[Any]]
 
 REOPEN_AFTER_S: Final = 60.0
 """Time after a failed opening in which a target that is open already is not opened a further time."""
-
-R = TypeVar("R")
 
 
 class ComponentThread:
@@ -211,7 +209,7 @@ class BlockingAccept:
     async def many(self, messages: Sequence[Incoming], /) -> Sequence[Accepted | Exception]:
         return self._run_on_loop(self._accept.many(messages))
 
-    def _run_on_loop(self, accepting: Coroutine[Any, Any, R]) -> R:
+    def _run_on_loop[R](self, accepting: Coroutine[Any, Any, R]) -> R:
         """Runs a call of the real `accept` on the event loop, and blocks until it has ended."""
         with expected_wait():
             return asyncio.run_coroutine_threadsafe(accepting, self._loop).result()

@@ -1,7 +1,7 @@
 """The hooks of a plugin. They are called once, when the configuration is loaded; they are never async."""
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 import pluggy
 
@@ -10,10 +10,9 @@ from esb.plugin.component import Component
 
 spec = pluggy.HookspecMarker("esb")
 hook = pluggy.HookimplMarker("esb")
-R = TypeVar("R")
 
 
-def blocking(function: Callable[..., R]) -> Callable[..., R]:
+def blocking[R](function: Callable[..., R]) -> Callable[..., R]:
     """Marks a function for a Python step that waits or computes for long. It then runs in a thread.
     A function for expressions with this mark may run in any thread."""
     function.blocking = True  # type: ignore[attr-defined]

@@ -8,9 +8,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import update_wrapper
-from typing import Any, Final, TypeVar
-
-R = TypeVar("R")
+from typing import Any, Final
 
 
 class GivenUp(BaseException):
@@ -69,7 +67,7 @@ def loop_bound(function: Callable[..., Any]) -> Callable[..., Any]:
     return WrappedFunction(function, _call_on_loop)
 
 
-def _call_on_loop(function: Callable[..., R], /, *arguments: Any, **options: Any) -> R:
+def _call_on_loop[R](function: Callable[..., R], /, *arguments: Any, **options: Any) -> R:
     require_loop()
     return function(*arguments, **options)
 
@@ -88,7 +86,7 @@ def noting_affinity() -> Iterator[LoopAffinity]:
         AFFINITY.reset(token)
 
 
-def run_moved(affinity: LoopAffinity, plan: Callable[[], R]) -> R:
+def run_moved[R](affinity: LoopAffinity, plan: Callable[[], R]) -> R:
     """Runs the steps (`plan`) for a small message that was moved from the event loop into this thread.
 
     The thread must have its own copy of the context. Raises GivenUp before third-party code without `blocking` would

@@ -5,11 +5,9 @@ import threading
 import time
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from esb.plugin.activity import current_follower, followed_by, step_through
-
-R = TypeVar("R")
 
 
 class Progress:
@@ -25,7 +23,7 @@ class Progress:
         self._allowed_s: list[float] = []
         self._open_bus_calls = 0
 
-    async def follow(self, coroutine: Coroutine[Any, Any, R]) -> R:
+    async def follow[R](self, coroutine: Coroutine[Any, Any, R]) -> R:
         """Awaits a coroutine of the source, and counts each time that it resumes as progress."""
         return await step_through(coroutine, self._resume)
 
@@ -33,7 +31,7 @@ class Progress:
         self._step_count += 1
         return step(value)
 
-    def call(self, code: Callable[[], R], /) -> R:
+    def call[R](self, code: Callable[[], R], /) -> R:
         """Runs a blocking call of the source in the current thread, and counts its processor time as progress."""
         clock = time.pthread_getcpuclockid(threading.get_ident())
         self._thread_clocks.append(clock)

@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from esb.errors import describe
 from esb.plugin.renames import describe_fault
@@ -15,8 +15,6 @@ log = logging.getLogger("esb.plugins")
 
 GIVE_UP_S: Final = 4.0
 """Time that a plugin has to end after its cancellation."""
-
-T = TypeVar("T")
 
 
 class Stragglers:
@@ -31,7 +29,7 @@ class Stragglers:
         self._health = health
         self._given_up: defaultdict[str, dict[asyncio.Task[Any], str]] = defaultdict(dict)
 
-    async def run(
+    async def run[T](
         self,
         owner: str,
         work: Coroutine[Any, Any, T],
@@ -64,7 +62,7 @@ class Stragglers:
         return result  # type: ignore[no-any-return]
 
     @asynccontextmanager
-    async def hold(self, owner: str, manager: AbstractAsyncContextManager[T]) -> AsyncIterator[T]:
+    async def hold[T](self, owner: str, manager: AbstractAsyncContextManager[T]) -> AsyncIterator[T]:
         """Keeps a context manager open during the block. It is entered and left in one task, which can be given up.
         When it fails by itself, the block is cancelled and the error is raised."""
         opened: asyncio.Future[T] = asyncio.get_running_loop().create_future()

@@ -15,12 +15,10 @@ from contextvars import ContextVar
 from functools import partial
 from itertools import count
 from queue import SimpleQueue
-from typing import Any, Final, ParamSpec, TypeVar
+from typing import Any, Final
 
 from esb.plugin.activity import as_followed
 
-P = ParamSpec("P")
-R = TypeVar("R")
 Job = tuple[Future[Any], Callable[[], Any]]
 
 THREADS_OF_OWNER: Final = min(32, (os.cpu_count() or 1) + 4)
@@ -63,7 +61,7 @@ class SharedThreads(ThreadPoolExecutor):
         self._numbers = count()
         self._burst_ends_at = 0.0
 
-    def submit(self, code: Callable[P, R], /, *arguments: P.args, **options: P.kwargs) -> Future[R]:
+    def submit[**P, R](self, code: Callable[P, R], /, *arguments: P.args, **options: P.kwargs) -> Future[R]:
         """Queues a call for the current owner, and assigns one more thread to that owner if its share allows it."""
         owner = _owner.get()
         future = Future[R]()

@@ -18,7 +18,7 @@ from concurrent.futures import Future
 from contextlib import contextmanager
 from functools import partial
 from itertools import takewhile
-from typing import Any, NamedTuple, ParamSpec, TypeVar
+from typing import Any, NamedTuple
 
 from esb.errors import StepTimeout
 from esb.message.time_limit import EXTRA_S_PER_BYTE, LIMIT, extra_time
@@ -37,13 +37,11 @@ KILL_AFTER_S = 30.0
 """Code that still runs this long after its time limit cannot be stopped, so the process is ended. The next start knows
 the cause."""
 
-P = ParamSpec("P")
-R = TypeVar("R")
 _thread_state = threading.local()
 """Holds `slow_code`, the name that `name_if_slow` has noted in this thread."""
 
 
-def name_if_slow(name: str, call: Callable[P, R], *arguments: P.args, **options: P.kwargs) -> R:
+def name_if_slow[**P, R](name: str, call: Callable[P, R], *arguments: P.args, **options: P.kwargs) -> R:
     """Calls a function, and records `name` if it is slow, so that the report of a blocked event loop can name it.
 
     It runs as a part of a call that the watchdog guards.
@@ -161,7 +159,7 @@ class Watchdog:
         """Whether no task is waiting for time-limited work in a thread or another process."""
         return not self._awaited_count
 
-    def guard(self, owner: str, call: Callable[P, R], *arguments: P.args, **options: P.kwargs) -> R:
+    def guard[**P, R](self, owner: str, call: Callable[P, R], *arguments: P.args, **options: P.kwargs) -> R:
         """Runs a call on the event loop. Raises StepTimeout in it when it computes longer than `step_timeout`."""
         self._begin(owner)
         try:
@@ -169,7 +167,7 @@ class Watchdog:
         finally:
             self._finish(call)
 
-    def guard_briefly(self, owner: str, call: Callable[..., R], *arguments: Any) -> R:
+    def guard_briefly[R](self, owner: str, call: Callable[..., R], *arguments: Any) -> R:
         """Runs a call without side effects on the event loop like `guard`, and aborts it if it is not quick.
 
         Raises GivenUp when it is over the budget of `LoopBudget`, unless a plugin's code runs then. Afterwards
@@ -184,7 +182,7 @@ class Watchdog:
         finally:
             self._finish(call)
 
-    def guard_step(self, owner: str, steps: Generator[None, None, R], is_brief: bool) -> R | None:
+    def guard_step[R](self, owner: str, steps: Generator[None, None, R], is_brief: bool) -> R | None:
         """Advances a generator to its next `yield`, on the event loop and within a time limit.
 
         The limit is that of `guard_briefly` if `is_brief`, and otherwise that of `guard`. Returns the result of the
@@ -241,7 +239,7 @@ class Watchdog:
             self._on_stall(Stall(owner=self._owner, call=_name_of(code), part=part, seconds=held_s))
 
     @types.coroutine
-    def guard_coroutine(self, owner: str, coroutine: Coroutine[Any, Any, R]) -> Generator[Any, Any, R]:
+    def guard_coroutine[R](self, owner: str, coroutine: Coroutine[Any, Any, R]) -> Generator[Any, Any, R]:
         """Awaits a plugin's coroutine. Its code between two waits is guarded like a call."""
         value: Any = None
         error: BaseException | None = None
@@ -260,7 +258,7 @@ class Watchdog:
             except BaseException as thrown:
                 error = thrown
 
-    async def run_in_thread(
+    async def run_in_thread[**P, R](
         self, owner: str, size: int, call: Callable[P, R], *arguments: P.args, **options: P.kwargs
     ) -> R:
         """Runs a call that processes `size` bytes in a thread. Raises StepTimeout in it after `step_timeout` plus a
@@ -271,7 +269,7 @@ class Watchdog:
 
         return await self.wait_for(asyncio.to_thread(guarded))
 
-    async def wait_for(self, work: Awaitable[R]) -> R:
+    async def wait_for[R](self, work: Awaitable[R]) -> R:
         """Waits for the work of a thread or another process, which has a time limit of its own."""
         self._awaited_count += 1
         try:
@@ -288,7 +286,7 @@ class Watchdog:
         finally:
             self._awaited_count -= 1
 
-    def guard_in_thread(
+    def guard_in_thread[**P, R](
         self, owner: str, size: int, call: Callable[P, R], *arguments: P.args, **options: P.kwargs
     ) -> R:
         """Runs a call like `run_in_thread`, but in the current thread, which must not be the event loop's."""

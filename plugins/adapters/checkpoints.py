@@ -1,13 +1,9 @@
 """Reading the checkpoint of a source, which another kind of source may have written for the same route."""
 
-from typing import TypeVar
-
 import msgspec
 
-Saved = TypeVar("Saved")
 
-
-def read_checkpoint(checkpoint: bytes | None, kind: type[Saved]) -> Saved:
+def read_checkpoint[Saved](checkpoint: bytes | None, kind: type[Saved]) -> Saved:
     """Decodes the JSON checkpoint of a source as `kind`.
 
     Returns an empty value if there is no checkpoint, or if it is that of another kind of source.

@@ -1,11 +1,7 @@
 """Unwraps the outcome of one item from a batch, in which each item has a result or an error."""
 
-from typing import TypeVar
 
-T = TypeVar("T")
-
-
-def result_or_raise(outcome: T | BaseException) -> T:
+def result_or_raise[T](outcome: T | BaseException) -> T:
     """Raises the outcome if it is an exception, and otherwise returns it."""
     if isinstance(outcome, BaseException):
         raise outcome

@@ -3,14 +3,11 @@
 import asyncio
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
-from typing import Generic, TypeVar
 
 from esb import DeliveryError
 
-Client = TypeVar("Client")
 
-
-class SharedClient(Generic[Client]):
+class SharedClient[Client]:
     """A connection that concurrent deliveries share. It is opened on first use, and again after it has ended.
 
     Senders that wait while it is opened share the failure, so that a wrong password is tried once.

@@ -4,20 +4,18 @@ from collections.abc import Callable, Iterable, Mapping
 from itertools import groupby
 from math import inf
 from operator import attrgetter, itemgetter
-from typing import Final, Literal, TypeVar
+from typing import Final, Literal
 
 from esb_plugins.file_kit.large_listings import sort_in_parts
 
 Order = Literal["path", "filename", "mtime"]
-Folder = TypeVar("Folder")
-File = TypeVar("File")
 HELD_AFTER_S: Final = 60.0
 """An older file is reported when a settled one has waited for it this long."""
 HOLDS_UP: Final = 'it has not settled, so its sender may still be writing. With order = "mtime" newer files wait for it'
 _NAME_AND_TIME: Final = attrgetter("name", "mtime")
 
 
-def runs_in_order(
+def runs_in_order[Folder, File](
     folders: Mapping[Folder, Iterable[File]],
     order: Order,
     name_and_time: Callable[[File], tuple[str, float]] = _NAME_AND_TIME,

@@ -3,17 +3,14 @@
 import asyncio
 import heapq
 from collections.abc import Callable, Sequence
-from typing import Any, Final, ParamSpec, TypeVar
+from typing import Any, Final
 
 MAX_ENTRIES_AT_ONCE: Final = 200
 """The number of entries that are processed in one turn of the event loop. They take a few milliseconds."""
 _MAX_SORTED_AT_ONCE: Final = 2000
 
-T = TypeVar("T")
-P = ParamSpec("P")
 
-
-async def process_listing(count: int, call: Callable[P, T], /, *arguments: P.args, **options: P.kwargs) -> T:
+async def process_listing[**P, T](count: int, call: Callable[P, T], /, *arguments: P.args, **options: P.kwargs) -> T:
     """Calls a function that goes through `count` entries. For many entries it runs in a thread."""
     if count <= MAX_ENTRIES_AT_ONCE:
         return call(*arguments, **options)
@@ -26,7 +23,7 @@ async def share_loop(count: int) -> None:
         await asyncio.sleep(0)
 
 
-def sort_in_parts(items: Sequence[T], key: Callable[[T], Any]) -> list[T]:
+def sort_in_parts[T](items: Sequence[T], key: Callable[[T], Any]) -> list[T]:
     """Sorts a long list in parts and merges them, so that other threads can run in between.
 
     The result is that of `sorted`, which would keep the interpreter lock until its end, also in a thread.

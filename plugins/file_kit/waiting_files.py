@@ -9,7 +9,7 @@ import contextvars
 import math
 from collections.abc import Hashable, Sequence
 from contextlib import suppress
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from msgspec import Struct
 
@@ -18,19 +18,17 @@ from esb import Accepted, Context, PlanResult, StoreError
 PATIENCE_S: Final = 0.5
 """How long a source waits for steps that ask other systems. Most files therefore move in the poll that reads them."""
 
-File = TypeVar("File", bound=Hashable)
-Action = TypeVar("Action")
 Plan = asyncio.Future[PlanResult]
 
 
-class _Waiting(Struct, Generic[Action]):
+class _Waiting[Action](Struct):
     """The messages of one file, and what the source has to do when their steps have ended."""
 
     plans: list[Plan]
     actions: list[Action]
 
 
-class WaitingFiles(Generic[File, Action]):
+class WaitingFiles[File: Hashable, Action]:
     """The files of a source that are stored, and wait for the end of their steps. The source must not read them."""
 
     def __init__(self, context: Context) -> None:

@@ -10,7 +10,7 @@ import sqlite3
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -40,7 +40,6 @@ from esb.message.guesses import WORK, call_with
 from esb.message.message import Headers, Message, MessageScope
 from esb.message.values.typed_values import tree_from
 
-T = TypeVar("T")
 Read = Callable[[Message], Message]
 
 _READS_BODY: Final = re.compile(r"\b(?:body|raw)\b")
@@ -170,7 +169,7 @@ def _are_among(known: Sequence[str], values: Sequence[str]) -> bool:
     return bool(values) and set(values) <= set(known)
 
 
-def _follow(
+def _follow[T](
     text: str, fill: Callable[[MessageScope], T], is_stored: Callable[[T], bool], readings: Sequence[_Reading]
 ) -> T:
     """Returns the value of the expression `text` for the corrected body.

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from msgspec import Struct
@@ -25,8 +25,6 @@ from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import ExpressionError, MessageError, NotReady, StoreCorrupt
 from esb.message.message import Message
 from esb.message.values.written_values import tree_for
-
-T = TypeVar("T")
 
 UNSAFE_CLASSES = ("fault", "timeout", "poison")
 """Error classes of messages that may harm the process and are not planned again only to be shown."""
@@ -89,7 +87,7 @@ async def try_edit(bus: Bus, record: DeadLetterRecord, edited: bytes) -> DeadLet
     )
 
 
-async def _plan_again(
+async def _plan_again[T](
     bus: Bus, record: DeadLetterRecord, data: bytes, plan: Callable[[Planner, Message, OpenMessage, Any], T]
 ) -> T | None:
     """Calls `plan` in a thread, for a held message with this body. Returns None if it cannot be planned again."""

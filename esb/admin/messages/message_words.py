@@ -3,7 +3,7 @@
 import re
 import shlex
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from esb.errors import counted
 from esb.message.csv.joined_rows import name_row
@@ -15,8 +15,6 @@ lazy from esb.admin.messages.waiting_reasons import HaltJson
 lazy from esb.admin.serializers import AttemptJson
 lazy from esb.admin.store.failed_calls import FailedCall
 lazy from esb.admin.store.released_items import DroppedItem
-
-Figures = TypeVar("Figures", bound=Mapping[str, Any])
 
 _PAUSE_KINDS: Final = ("table", "probed", "bus", "restore", "person", "connection")
 """The halts whose reason begins with "paused"."""

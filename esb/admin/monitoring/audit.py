@@ -5,7 +5,7 @@ import re
 import socket
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, Final, TypedDict, TypeVar
+from typing import Any, Final, TypedDict
 
 from msgspec import Struct
 
@@ -24,8 +24,6 @@ from esb.engine.store.journal_chain import Link, Record
 from esb.engine.store.reader import open_reader, query_store
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME
 from esb.message.part_names import Names
-
-T = TypeVar("T")
 
 _POSITION: Final = re.compile(r"(.+):(-?\d{1,18}|end)", re.ASCII)
 _HEAD: Final = re.compile(r"(.+):(\d{1,18}):([0-9a-f]{64})", re.ASCII)
@@ -211,7 +209,7 @@ async def _find_stores(control: ControlBus) -> list[_Store]:
 
 def _open_retired(folder: Path) -> _Store:
 
-    async def query(call: Callable[..., T], /, *arguments: Any, **options: Any) -> T:
+    async def query[T](call: Callable[..., T], /, *arguments: Any, **options: Any) -> T:
         return await asyncio.to_thread(query_store, folder, call, *arguments, **options)
 
     with open_reader(folder) as reader:

@@ -8,7 +8,7 @@ outage goes on holding items.
 import re
 import sqlite3
 from collections.abc import Sequence
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from esb.admin.request_values import BadRequest
 from esb.engine.store.sqlite.selects import select_value
@@ -26,9 +26,6 @@ class HeldItem(Protocol):
 
     @property
     def is_message(self) -> bool: ...
-
-
-Item = TypeVar("Item", bound=HeldItem)
 
 
 def read_seen(db: sqlite3.Connection) -> str:
@@ -60,7 +57,7 @@ def parse_seen(seen: str) -> dict[str, int]:
     return marks
 
 
-def keep_seen(db: sqlite3.Connection, items: Sequence[Item], seen: str | None) -> list[Item]:
+def keep_seen[Item: HeldItem](db: sqlite3.Connection, items: Sequence[Item], seen: str | None) -> list[Item]:
     """Returns the items without those that were held or changed after `seen`, and all items for None.
 
     A store that `seen` does not name has shown none of its items. Raises BadRequest.

@@ -5,7 +5,7 @@ import re
 import sqlite3
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import partial
-from typing import Literal, TypeVar
+from typing import Literal
 
 import msgspec
 from msgspec import Struct
@@ -22,9 +22,6 @@ from esb.engine.store.sqlite.selects import select_rows
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID, row_of
 from esb.engine.store.staged import inherited
 from esb.message.values.value_rules import usual_spellings
-
-Outer = TypeVar("Outer")
-Inner = TypeVar("Inner")
 
 HeldQueue = Literal["dead", "parked", "quarantine"]
 """Where things wait for a person: failed deliveries, parked deliveries and messages, invalid data."""
@@ -244,7 +241,7 @@ def routes(db: sqlite3.Connection) -> list[RouteFigures]:
     return [_route_figures(name, found) for name, found in sorted(counts.items())]
 
 
-def nest_counts(rows: Iterable[tuple[Outer, Inner, int]]) -> dict[Outer, dict[Inner, int]]:
+def nest_counts[Outer, Inner](rows: Iterable[tuple[Outer, Inner, int]]) -> dict[Outer, dict[Inner, int]]:
     """The counts in rows of two keys and a count, by the first key and then by the second."""
     found: dict[Outer, dict[Inner, int]] = {}
     for outer, inner, count in rows:

@@ -5,7 +5,7 @@ import base64
 import logging
 from collections.abc import Coroutine, Sequence
 from pathlib import Path
-from typing import Any, BinaryIO, TypedDict, TypeVar, cast
+from typing import Any, BinaryIO, TypedDict, cast
 
 import click
 from msgspec import to_builtins
@@ -29,8 +29,6 @@ lazy from esb.admin.messages.inject import TestResult
 lazy from esb.testing.config_tests import Result
 lazy from esb.testing.config_tests.coverage import CoverageItem
 lazy from esb.testing.config_tests.generated_faults import generate_fault_tests
-
-T = TypeVar("T")
 
 
 class CoverageJson(TypedDict):
@@ -111,7 +109,7 @@ def _describe_coverage(covered: Coverage) -> CoverageJson:
     return {"percent": round(covered.percent, 1), "missing": covered.missing}
 
 
-def run_in_memory(work: Coroutine[Any, Any, T]) -> T:
+def run_in_memory[T](work: Coroutine[Any, Any, T]) -> T:
     """Runs work with a bus in memory. Its warnings are disabled, because the errors are simulated. Ends with 2 when the
     configuration is invalid or the route is stopped."""
     logging.disable(logging.WARNING)

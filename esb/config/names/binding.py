@@ -4,7 +4,6 @@ Options, places, raw values, users, tests and hashes stay as they are written.
 """
 
 from collections.abc import Iterable, Mapping
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -16,8 +15,6 @@ from esb.config.specs.components import ComponentSpec, ReplySpec, SourceSpec, St
 from esb.config.specs.routes import CaseSpec, RecipientSpec, RouteSpec, TargetOrder
 from esb.config.specs.targets import TargetSpec
 from esb.message.part_names import Names, PartKind
-
-V = TypeVar("V")
 
 
 def bind(config: Config, names: Names) -> Config:
@@ -66,7 +63,7 @@ class _Binder:
     def _target(self, written: str) -> str:
         return self._names.stored("target", written)
 
-    def _bind_keys(self, kind: PartKind, values: Mapping[str, V]) -> dict[str, V]:
+    def _bind_keys[V](self, kind: PartKind, values: Mapping[str, V]) -> dict[str, V]:
         return {self._names.stored(kind, name): value for name, value in values.items()}
 
     def _bind_route(self, route: RouteSpec) -> RouteSpec:

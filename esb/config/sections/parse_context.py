@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from msgspec import Struct
 
@@ -16,9 +16,6 @@ from esb.config.specs.routes import Defaults
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.config.toml.structs import convert
 from esb.plugin.option_types import Template
-
-T = TypeVar("T")
-S = TypeVar("S", bound=Struct)
 
 
 class ExpressionText(NamedTuple):
@@ -102,7 +99,7 @@ class ParseContext:
             self.expressions.append(ExpressionText(found, (*place, key), True))
         return found
 
-    def read_form(self, value: Mapping[str, Any], key: str, place: Place, parse: Callable[[Any], T]) -> T | None:
+    def read_form[T](self, value: Mapping[str, Any], key: str, place: Place, parse: Callable[[Any], T]) -> T | None:
         """Parses the short form under a key with `parse`. Returns None when the key is absent, or after reporting an
         invalid value.
         """
@@ -115,7 +112,7 @@ class ParseContext:
     ) -> OutcomeSpec | None:
         return self.read_form(value, key, place, lambda given: forms.parse_outcome(given, allowed))
 
-    def read_struct(self, given: Any, kind: type[S], place: Place, example: str) -> S | None:
+    def read_struct[S: Struct](self, given: Any, kind: type[S], place: Place, example: str) -> S | None:
         """Converts the `{ ... }` at this place; None when there is none, or it is invalid."""
         if isinstance(given, Mapping):
             return convert(given, kind, place, self.diagnostics)

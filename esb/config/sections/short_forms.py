@@ -3,7 +3,7 @@ position inside the text."""
 
 import re
 from collections.abc import Callable, Mapping
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from msgspec.structs import replace
 
@@ -14,7 +14,6 @@ from esb.plugin.option_types import Duration, Rate, check_time_limit
 from esb.plugin.reply_headers import ReplyHeaders
 from esb.plugin.steps import OUTCOME_WORDS
 
-T = TypeVar("T")
 BAD_OUTCOMES: Final = (*OUTCOME_WORDS, "note")
 MISSING_OUTCOMES: Final = (*OUTCOME_WORDS, "false")
 CASE_OUTCOMES: Final = ("drop", "park", "dead", "reply")
@@ -39,7 +38,7 @@ class ShortFormError(Exception):
         self.key = key
 
 
-def parse_or_report(parse: Callable[[], T], place: Place, diagnostics: Diagnostics) -> T | None:
+def parse_or_report[T](parse: Callable[[], T], place: Place, diagnostics: Diagnostics) -> T | None:
     """Returns the result of `parse`. None when it raises, which is reported at the place."""
     try:
         return parse()
@@ -196,10 +195,7 @@ def parse_limit(value: Any) -> tuple[Rate, int | None]:
     return _parse_quantity(Rate, value["rate"], "rate"), burst
 
 
-Q = TypeVar("Q", Duration, Rate)
-
-
-def _parse_quantity(kind: type[Q], value: Any, key: str) -> Q:
+def _parse_quantity[Q: (Duration, Rate)](kind: type[Q], value: Any, key: str) -> Q:
     try:
         found = kind.parse(value)
         check_time_limit(key, found)

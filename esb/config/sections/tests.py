@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from esb.config.sections.parse_context import ParseContext
 from esb.config.specs.checks import ProbeSpec, ScenarioSpec, TestSpec
@@ -13,8 +13,6 @@ from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, suggest_name, suggest_word
 from esb.errors import Problem
 from esb.plugin.option_types import Duration
-
-T = TypeVar("T", bound=ScenarioSpec)
 
 TARGET_ANSWER: Final = re.compile(
     r"(ok|timeout|down|garbage|[2-5]\d\d( retry-after=\d+(\.\d+)?)?)( for (\d+(\.\d+)?(ms|s|m|h|d|w))+)?", re.IGNORECASE
@@ -54,7 +52,7 @@ def read_probes(
     return found
 
 
-def _read_scenarios(
+def _read_scenarios[T: ScenarioSpec](
     items: Any,
     kind: type[T],
     key: str,
@@ -111,7 +109,7 @@ def section_of(scenario: ScenarioSpec) -> str:
     return str(scenario.place[0])
 
 
-def _read_scenario(
+def _read_scenario[T: ScenarioSpec](
     value: Any,
     kind: type[T],
     place: Place,

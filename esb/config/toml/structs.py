@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from decimal import Decimal
 from functools import lru_cache
-from typing import Any, Final, TypeVar, Union
+from typing import Any, Final, Union
 
 import msgspec
 from msgspec import Struct
@@ -19,7 +19,6 @@ from esb.config.toml import keys
 from esb.config.toml.diagnostics import Diagnostics, closest_name, message_prefix, suggest_name, suggest_word
 from esb.plugin.option_types import Secret, check_time_limit, decode_option
 
-S = TypeVar("S", bound=Struct)
 NAME_PATTERN: Final = re.compile(r"[a-z0-9][a-z0-9_-]{0,47}")
 _ERROR_PATH: Final = re.compile(r" - at `\$([^`]*)`$")
 _TYPE_ERROR: Final = re.compile(r"Expected `([^`]+)`, got `([^`]+)`")
@@ -45,7 +44,7 @@ fields_of: Final[Callable[[type[Struct]], Sequence[FieldInfo]]] = lru_cache(256)
 """msgspec evaluates the annotations of a class again for each call, which would be half of the time of a load."""
 
 
-def convert(
+def convert[S: Struct](
     value: Mapping[str, Any],
     kind: type[S],
     place: Place,
@@ -86,7 +85,7 @@ def _check_time_limits(options: Struct, place: Place, diagnostics: Diagnostics) 
     return is_valid
 
 
-def convert_valid_fields(value: Mapping[str, Any], kind: type[S], fallback: S) -> S:
+def convert_valid_fields[S: Struct](value: Mapping[str, Any], kind: type[S], fallback: S) -> S:
     """A Struct of the valid fields of an invalid section, so that the rest of the configuration can be checked too."""
     valid: dict[str, Any] = {}
     for field in msgspec.structs.fields(kind):
@@ -255,7 +254,9 @@ def read_texts(value: Any, place: Place, diagnostics: Diagnostics) -> tuple[str,
     return ()
 
 
-def read_list(items: Any, key: str, read: Callable[[Any, Place], S | None], diagnostics: Diagnostics) -> tuple[S, ...]:
+def read_list[S: Struct](
+    items: Any, key: str, read: Callable[[Any, Place], S | None], diagnostics: Diagnostics
+) -> tuple[S, ...]:
     """Reads the sections `[[key]]`, and leaves out the invalid ones."""
     if not isinstance(items, list):
         diagnostics.add((key,), "E112", f"{key} must be a list of sections", f"write [[{key}]]", key=True)

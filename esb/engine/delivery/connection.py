@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Coroutine
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
-from typing import Any, Protocol, TypeVar, runtime_checkable
+from typing import Any, Protocol, runtime_checkable
 
 from esb.config.specs.targets import TargetSpec
 from esb.engine.delivery.progress import Progress
@@ -17,8 +17,6 @@ from esb.plugin.members import AdapterMembers
 from esb.plugin.stragglers import Stragglers
 from esb.plugin.targets import Receipt, Target
 from esb.plugin.watchdog import Watchdog
-
-T = TypeVar("T")
 
 
 @runtime_checkable
@@ -131,7 +129,7 @@ class TargetConnection:
             raise TypeError(f"deliver gave {type(receipt).__name__}, not a Receipt or None")
         return receipt
 
-    async def call(
+    async def call[T](
         self, adapter_call: Coroutine[Any, Any, T], task: asyncio.Task[Any], deliveries: Collection[Delivery]
     ) -> T:
         """Awaits a call of the adapter in the current `task`, within the target's timeout.
@@ -159,7 +157,7 @@ class TargetConnection:
         now = asyncio.get_running_loop().time()
         return self._progress.find_stall(now, stepped_at=stepped_at, waiting_calls=self.pool_waits.count)
 
-    async def _call_in_time(
+    async def _call_in_time[T](
         self, adapter_call: Coroutine[Any, Any, T], task: asyncio.Task[Any], deliveries: Collection[Delivery]
     ) -> T:
         deadline = self._deadlines.start(task)
@@ -185,7 +183,7 @@ class TargetConnection:
         detail = f"; {skipped[0]}" if skipped else ""
         return MaybeSent(f"no response within {self._timeout}{detail}", code="D451")
 
-    async def _call_untrusted(self, adapter_call: Coroutine[Any, Any, T], deliveries: Collection[Delivery]) -> T:
+    async def _call_untrusted[T](self, adapter_call: Coroutine[Any, Any, T], deliveries: Collection[Delivery]) -> T:
         """Awaits a call that may ignore its cancellation. One that is given up may still send its deliveries."""
 
         async def guarded() -> T:

@@ -7,7 +7,6 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -38,7 +37,6 @@ from esb.errors import StoreError
 from esb.message.ids import uid_of_source_id
 from esb.message.source_names import source_name
 
-T = TypeVar("T")
 log = logging.getLogger("esb.sources")
 config_log = logging.getLogger("esb.config")
 
@@ -182,7 +180,7 @@ class RegisterKeeper:
         body's SHA-256. Raises StoreError."""
         return await self._read_all_stores(partial(find_digests, route=route, sources=sources, source_ids=source_ids))
 
-    async def _read_all_stores(self, query: Callable[[sqlite3.Connection], Iterable[T]]) -> set[T]:
+    async def _read_all_stores[T](self, query: Callable[[sqlite3.Connection], Iterable[T]]) -> set[T]:
         """Joins the results of a query in all stores of this machine."""
         found = set(await self._store.read(query))
         for folder in self._find_other_stores():

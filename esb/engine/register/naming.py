@@ -6,7 +6,7 @@ It only reads, so a start, a change and a command on a stopped bus come to the s
 import sqlite3
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -25,8 +25,6 @@ from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.staged.key_owners import is_owner_target
 from esb.errors import StoreError
 from esb.message.part_names import Names, PartKind
-
-T = TypeVar("T")
 
 _USED_NAMES: Final = f"""SELECT 'route', name FROM account_total WHERE book = 'messages'
 UNION SELECT 'target', name FROM account_total WHERE book = 'deliveries' AND name NOT LIKE '%:%'
@@ -160,7 +158,7 @@ def _read_names(config: Config, config_hash: str) -> Names | None:
     return next(map(decode_names, definitions), None)
 
 
-def _query_readable(data: Path, query: Callable[[sqlite3.Connection], T | None]) -> Iterator[T]:
+def _query_readable[T](data: Path, query: Callable[[sqlite3.Connection], T | None]) -> Iterator[T]:
     """Runs a query on each store of the bus, and yields the results that are not None. A store that is just being
     created, or is damaged, is skipped, so that it stops no other worker.
     """

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import cached_property, partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from esb.config.locations import bus_data_folder
 from esb.config.model import Config
@@ -19,8 +19,6 @@ from esb.engine.store.shared_checkpoints import read_shared_checkpoint
 from esb.engine.store.sqlite import cursor_table
 from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import StoreError
-
-T = TypeVar("T")
 
 LEFT_BEHIND: Final = "left-behind"
 """The cause of the pause with which a route starts, if one of its sources would read again."""
@@ -69,7 +67,7 @@ class SavedPositions:
         """Whether a route is paused because a change would make it read its input again (the cause `LEFT_BEHIND`)."""
         return any(route in paused for paused in self._query(read_paused))
 
-    def _query(self, query: Callable[[sqlite3.Connection], T]) -> list[T]:
+    def _query[T](self, query: Callable[[sqlite3.Connection], T]) -> list[T]:
         results = []
         for folder in self._folders:
             with suppress(StoreError), open_any_format(folder) as db:

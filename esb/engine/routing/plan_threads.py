@@ -7,14 +7,13 @@ from collections import Counter, deque
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from contextvars import ContextVar
-from typing import Final, TypeVar
+from typing import Final
 
 from esb.message.guesses import call_with
 
 GROUP_S = 0.05
 """While further bodies of its route wait, a finished plan waits so long for them: they then share one commit."""
 
-R = TypeVar("R")
 _RERUN_LINES: Final[ContextVar[Counter[int] | None]] = ContextVar("rerun_lines", default=None)
 _recent_lines: Final[deque[int]] = deque(maxlen=1024)
 
@@ -30,7 +29,7 @@ def _is_new_line(record: logging.LogRecord) -> bool:
     return True
 
 
-def rerun(plan: Callable[[], R]) -> R:
+def rerun[R](plan: Callable[[], R]) -> R:
     """Runs `plan` again after an abandoned first attempt, and suppresses the log lines that it would repeat."""
     return call_with(_RERUN_LINES, Counter(), plan)
 

@@ -4,7 +4,7 @@ import logging
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -14,8 +14,6 @@ from esb.config.tables.database_lookup import QueryResult, SavedResult
 from esb.engine.routing.guesses.doubts import Doubt
 from esb.message.guesses import call_with, hide_guess, noting_guesses
 from esb.message.message import Message
-
-T = TypeVar("T")
 
 
 class MissedRow(Struct, frozen=True):
@@ -93,7 +91,7 @@ def previewing() -> Iterator[None]:
         yield
 
 
-def call_as_repeat(call: Callable[..., T], *arguments: Any) -> T:
+def call_as_repeat[T](call: Callable[..., T], *arguments: Any) -> T:
     """Calls a function that runs steps for the second time, with their logging and counting turned off."""
     purpose = replace(PURPOSE.get(), is_repeat=True, counts=False, logs=False)
     return call_with(PURPOSE, purpose, call, *arguments)

@@ -4,7 +4,6 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import Generic, TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -32,8 +31,6 @@ from esb.message.message import Message
 from esb.message.part_names import Names
 from esb.plugin.remote_steps import Answer, Question, RemoteStep, requested_route
 
-T = TypeVar("T")
-
 
 class PlannedRequest(Struct, frozen=True):
     """A request as a delivery, with the copies that its target's steps send aside."""
@@ -42,7 +39,7 @@ class PlannedRequest(Struct, frozen=True):
     copies: Sequence[NewMessage] = ()
 
 
-class StepCall(Generic[T]):
+class StepCall[T]:
     """A stand-in step that calls a function, so that the real step's `if` and error handling apply. `result` keeps what
     the function has returned.
     """
@@ -114,7 +111,7 @@ class AnsweredStep:
         return ", ".join(texts)
 
 
-def call_step(
+def call_step[T](
     planner: Planner, stop: int, message: Message, call: Callable[[Message], T], decisions: DecisionLog
 ) -> T | None:
     """Calls a function of a staged step, with the `if` and the error handling of any other step.

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import chain, islice, repeat, takewhile
 from operator import is_not
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
@@ -32,7 +32,6 @@ from esb.message.xml.xml_losses import Losses
 from esb.plugin.codecs import Codec
 from esb.plugin.members import CodecMembers
 
-T = TypeVar("T")
 Parts = Iterator[Part | BadPart]
 Trees = Iterator[Sequence[Any]]
 """For each part, the tree that each expression sees. Without any they see its `outer`."""
@@ -76,7 +75,7 @@ class Carry:
             return frozenset({()})
         return body_paths(program.program, self._message.format, type(self._message.codec).__module__)
 
-    def _keep_documents(self, reader: object, read: Callable[..., T], *arguments: Any) -> T:
+    def _keep_documents[T](self, reader: object, read: Callable[..., T], *arguments: Any) -> T:
         """Calls `read`, and records the XML documents that it parses. They replace the earlier documents of this
         reader.
         """

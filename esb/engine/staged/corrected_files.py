@@ -8,7 +8,6 @@ import sqlite3
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from itertools import islice
-from typing import TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -25,8 +24,6 @@ from esb.engine.store.staged.stages import OpenMessage
 from esb.engine.store.store import Store
 from esb.errors import MessageError
 from esb.message.causes import Cause
-
-T = TypeVar("T")
 
 SAMPLE_ROWS = 200
 """The beginning of a file by which earlier files are looked up."""
@@ -154,7 +151,7 @@ async def _require_unmoved(store: Store, row: OpenMessage, reader: PartReader, t
             raise MessageError(MOVED_PARTS, code="M283")
 
 
-async def _examine(store: Store, uid: str, question: Callable[[FaultyFile], T]) -> T | None:
+async def _examine[T](store: Store, uid: str, question: Callable[[FaultyFile], T]) -> T | None:
     """Loads one faulty file and returns the result of `question` for it, or None if the file is forgotten. Only one
     file is in memory at a time, because a million rows take 16 MB.
     """

@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -11,7 +11,6 @@ from esb.engine.routing.guesses.doubts import Doubt
 from esb.message.guesses import Guess
 from esb.message.message import Message
 
-T = TypeVar("T")
 ReadAhead = Callable[[bytes], bool]
 """Gets a `GuessedRows.sign`, and returns whether the body has it and was read."""
 
@@ -49,7 +48,7 @@ class PartDoubts:
         if guess.place and guess.rows is None:
             self.keep(guess)
 
-    def follow(self, parts: Iterable[T], read_ahead: ReadAhead) -> Iterator[T]:
+    def follow[T](self, parts: Iterable[T], read_ahead: ReadAhead) -> Iterator[T]:
         """Yields the parts, and assigns to each the guesses that were made while it was read. `read_ahead` reads all
         parts once more, when only later rows can show that one is wrong. Raises MessageError for a doubt of the whole
         message.

@@ -5,10 +5,6 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
 from functools import partial
-from typing import ParamSpec, TypeVar
-
-P = ParamSpec("P")
-R = TypeVar("R")
 
 
 class ReaderThread:
@@ -29,6 +25,6 @@ class ReaderThread:
         self._executor.submit(self._close)
         self._executor.shutdown(wait=False)
 
-    async def run(self, call: Callable[P, R], *arguments: P.args, **options: P.kwargs) -> R:
+    async def run[**P, R](self, call: Callable[P, R], *arguments: P.args, **options: P.kwargs) -> R:
         in_context = partial(copy_context().run, partial(call, *arguments, **options))
         return await asyncio.get_running_loop().run_in_executor(self._executor, in_context)

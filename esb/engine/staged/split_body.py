@@ -9,7 +9,7 @@ from collections.abc import Generator, Iterable, Iterator, Sequence
 from contextlib import closing, suppress
 from functools import partial
 from itertools import chain, islice, pairwise
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -31,8 +31,6 @@ from esb.message.values.written_values import tree_for
 from esb.plugin.codecs import Codec
 from esb.plugin.members import CodecMembers, StepMembers
 from esb.plugin.watchdog import Watchdog
-
-T = TypeVar("T")
 
 _MAX_TREE_BYTES = 16_384
 _MAX_FIRST_TREE_BYTES = 1_000_000
@@ -243,7 +241,7 @@ class SplitBody:
             self._watchdog.thread_call.renew(self._row.size)
             yield chunk
 
-    def _closed_at_end(self, stream: Iterable[T]) -> Iterator[T]:
+    def _closed_at_end[T](self, stream: Iterable[T]) -> Iterator[T]:
         """Registers a stream so that `close` ends it, and returns its iterator."""
         self.streams.append(stream)
         return iter(stream)

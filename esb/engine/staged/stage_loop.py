@@ -4,7 +4,6 @@ error of the store."""
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TypeVar
 
 from esb.clock import Clock, sleep_or_event
 from esb.engine.routing.log_extras import about_message
@@ -12,7 +11,6 @@ from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import NotReady, StoreError, describe
 
 log = logging.getLogger("esb.routing")
-T = TypeVar("T")
 
 RETRY_DELAY_S = 1.0
 """Delay before staged messages are processed again after an error of the store."""
@@ -80,7 +78,7 @@ class StageLoop:
         self.is_retrying = True
 
 
-async def process_isolated(
+async def process_isolated[T](
     items: Sequence[T],
     process: Callable[[Sequence[T]], Awaitable[Sequence[T] | None]],
     on_failure: Callable[[T, Exception], Awaitable[None]],

@@ -8,7 +8,7 @@ from contextlib import suppress
 from functools import partial
 from math import ceil, inf
 from pathlib import Path
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from esb.clock import Clock
 from esb.engine.store import config_changes, old_records, retention
@@ -43,7 +43,6 @@ _IN_PAGE = f"FROM ledger WHERE scope = '{SOURCE_ID_SCOPE}' AND key >= ? AND key 
 _NEXT_PAGE = f"SELECT key {_IN_PAGE} ORDER BY key LIMIT 1 OFFSET ?"
 _HOURS = f"SELECT CAST((expires - {SOURCE_ID_LIFETIME_S}) / {HOUR_S} AS INTEGER) hour, count(*) n {_IN_PAGE} GROUP BY 1"
 
-T = TypeVar("T")
 Page = tuple[str, str]
 """A range of keys: the first one, and the first one behind it."""
 
@@ -168,7 +167,7 @@ class StoreMaintenance:
             await self.load_uid_filter()
         return pruned
 
-    def _write(self, call: Callable[[Transaction], T]) -> asyncio.Future[T]:
+    def _write[T](self, call: Callable[[Transaction], T]) -> asyncio.Future[T]:
         """Queues a transaction that may prune messages, and lets it save their values in the index of newest values
         first.
         """

@@ -6,7 +6,7 @@ import time
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, closing, contextmanager
 from pathlib import Path
-from typing import Any, Concatenate, ParamSpec, TypeVar
+from typing import Any, Concatenate
 
 import aiosqlite
 
@@ -22,9 +22,6 @@ from esb.engine.store.sqlite.open_checks import (
     primary_code,
 )
 from esb.errors import Busy, StoreError
-
-T = TypeVar("T")
-P = ParamSpec("P")
 
 _STEPS_PER_CHECK = 20_000
 """SQLite's steps between two checks of the time limit."""
@@ -46,7 +43,7 @@ class StoreReader:
     def close(self) -> None:
         self._db.close()
 
-    def query(self, call: Callable[..., T], /, *arguments: Any, **options: Any) -> T:
+    def query[T](self, call: Callable[..., T], /, *arguments: Any, **options: Any) -> T:
         """Runs a query function on this connection."""
         return call(self._db, *arguments, **options)
 
@@ -111,13 +108,13 @@ def open_any_format(folder: Path, *, seconds: float = 30.0) -> Iterator[sqlite3.
         yield db
 
 
-def query_store(folder: Path, call: Callable[..., T], /, *arguments: Any, **options: Any) -> T:
+def query_store[T](folder: Path, call: Callable[..., T], /, *arguments: Any, **options: Any) -> T:
     """Opens a store for one query. Raises as `open_reader`."""
     with open_reader(folder) as reader:
         return reader.query(call, *arguments, **options)
 
 
-def query_each(folders: Iterable[Path], query: Callable[[sqlite3.Connection], T]) -> list[T]:
+def query_each[T](folders: Iterable[Path], query: Callable[[sqlite3.Connection], T]) -> list[T]:
     """Runs a query on the store in each of these folders, and returns the results. Skips stores that are just being
     created.
     """
@@ -191,7 +188,7 @@ class Readers:
         self._engine_may_read.set()
         self._operators_may_read.set()
 
-    async def read(
+    async def read[**P, T](
         self, query: Callable[Concatenate[sqlite3.Connection, P], T], *arguments: P.args, **named: P.kwargs
     ) -> T:
         """Runs a query on the connection for lanes and planning, in one read transaction, so that it sees a consistent
@@ -207,7 +204,7 @@ class Readers:
         finally:
             self.queries_in_progress -= 1
 
-    async def query(self, query: Callable[[sqlite3.Connection], T], *, seconds: float) -> T:
+    async def query[T](self, query: Callable[[sqlite3.Connection], T], *, seconds: float) -> T:
         """Runs an admin query. Raises Busy when it takes longer than `seconds`."""
         assert self._operators is not None
 
@@ -238,7 +235,7 @@ class Readers:
             self._engine = self._operators = None
 
 
-def _in_read_transaction(
+def _in_read_transaction[**P, T](
     query: Callable[Concatenate[sqlite3.Connection, P], T], *arguments: P.args, **named: P.kwargs
 ) -> Callable[[sqlite3.Connection], T]:
     def run(db: sqlite3.Connection) -> T:

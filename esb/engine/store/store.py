@@ -5,7 +5,7 @@ import sqlite3
 from collections.abc import Callable, Collection, Mapping, Sequence
 from operator import attrgetter
 from pathlib import Path
-from typing import Any, Concatenate, ParamSpec, TypeVar
+from typing import Any, Concatenate
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -42,9 +42,6 @@ from esb.engine.store.unsaved_messages import UnsavedMessages
 from esb.engine.store.writer import Writer, unstorable_error
 from esb.errors import Closing, EsbError, OutcomeUnknown, StoreError
 from esb.message.cipher import Cipher
-
-T = TypeVar("T")
-P = ParamSpec("P")
 
 QUERY_TIMEOUT_S = 120.0
 """Seconds that an admin query may take: a reader that stays would keep the WAL from shrinking."""
@@ -251,7 +248,7 @@ class Store:
         """Whether a query runs or waits for its connection."""
         return self.readers.queries_in_progress > 0
 
-    def write(self, call: Callable[[Transaction], T]) -> asyncio.Future[T]:
+    def write[T](self, call: Callable[[Transaction], T]) -> asyncio.Future[T]:
         """Runs a function in a transaction of its own. The future gives its result once that is on disk."""
         return self.writer.enqueue_transaction(call)
 
@@ -264,13 +261,13 @@ class Store:
             if changed < ROWS_PER_CHUNK:
                 return count
 
-    async def read(
+    async def read[**P, T](
         self, query: Callable[Concatenate[sqlite3.Connection, P], T], *arguments: P.args, **named: P.kwargs
     ) -> T:
         """Runs a query of `outbox/` on the connection reserved for the engine: no admin query delays it."""
         return await self.readers.read(query, *arguments, **named)
 
-    async def query(self, call: Callable[..., T], /, *arguments: Any, **options: Any) -> T:
+    async def query[T](self, call: Callable[..., T], /, *arguments: Any, **options: Any) -> T:
         """Runs a query on the admin connection, so that no lane waits for it. Raises Busy when it takes too long."""
         return await self.readers.query(lambda db: call(db, *arguments, **options), seconds=QUERY_TIMEOUT_S)
 

@@ -5,7 +5,7 @@ Outcomes wait here until their chunk is committed."""
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -13,8 +13,6 @@ from esb.engine.store.outbox import lifecycle
 from esb.engine.store.outbox.rows import RowNumbers, due_delivery
 from esb.engine.store.records import NewMessage, Settlement, SettlementResult, StoredDelivery
 from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES
-
-T = TypeVar("T")
 
 SEND_FIRST_S = 0.5
 """Seconds after which the messages of a chunk that are still under way are saved."""
@@ -52,7 +50,7 @@ class UnsavedChunk:
             async with asyncio.timeout(SEND_FIRST_S):
                 await self._is_decided.wait()
 
-    async def commit(self, saving: Awaitable[T]) -> T:
+    async def commit[T](self, saving: Awaitable[T]) -> T:
         """Runs the commit of the chunk. It ends also when the caller is cancelled: the outcomes need its rows."""
         self.saving = running = asyncio.ensure_future(saving)
         return await asyncio.shield(running)

@@ -5,7 +5,7 @@ from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Sequence
 from itertools import accumulate
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from msgspec import Struct
 
@@ -13,8 +13,6 @@ from esb.engine.store.outbox import lifecycle
 from esb.engine.store.outbox.rows import PendingWrite
 from esb.engine.store.records import Settlement
 from esb.engine.store.sqlite import body_table
-
-T = TypeVar("T")
 
 MAX_BATCH_ITEMS = 1000
 """Messages (and outcomes) of one transaction at most."""
@@ -40,7 +38,7 @@ class Outcomes(NamedTuple):
     is_single: bool
 
 
-class Job(Struct, Generic[T], eq=False):
+class Job[T](Struct, eq=False):
     """A queued write that is neither an acceptance nor an outcome. It is a function that runs in a transaction of its
     own, or with `outside_transaction` on the bare connection.
     """

@@ -1,7 +1,7 @@
 """Parses tokens into a syntax tree: precedence climbing for the grammar of cel-spec, with limits on depth."""
 
 import re
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from esb.expressions.selectors import is_plural
 from esb.expressions.syntax.lexer import Token, integer_too_long, syntax_error, tokenize
@@ -50,7 +50,6 @@ _CONSTANTS: Final = {"true": True, "false": False, "null": None}
 _RESERVED: Final = frozenset(
     ("as", "break", "const", "continue", "else", "for", "function", "if", "import", "in", "let", "loop", "namespace")
 ) | {"package", "return", "void", "while"}
-N = TypeVar("N", bound=Node)
 
 
 def parse(text: str) -> Any:
@@ -149,7 +148,7 @@ class Parser:
             return f"a fraction is written {before.text}.{after.text}"
         return 'a list needs square brackets: ["A", "B"]'
 
-    def make_node(self, kind: type[N], start: int, end: int, **fields: Any) -> N:
+    def make_node[N: Node](self, kind: type[N], start: int, end: int, **fields: Any) -> N:
         """Returns a node. Raises ExpressionProblems when the tree becomes too deep."""
         depth = 1 + max(map(_depth, fields.values()))
         if depth > MAX_DEPTH:

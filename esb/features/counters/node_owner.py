@@ -7,7 +7,7 @@ the group; it has no numbers then, and waits until an operator sets them.
 import asyncio
 import logging
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 from uuid import uuid4
 
 import msgspec
@@ -49,9 +49,6 @@ class OwnerReply(Struct, frozen=True):
     id: str
     owner: str
     reply: CounterReply
-
-
-S = TypeVar("S", OwnerCall, OwnerReply)
 
 
 class NodeOwner:
@@ -212,7 +209,7 @@ def join_nodes(bus: Bus) -> NodeOwner:
     return NodeOwner(bus.store, node.broker, node.topology, membership)
 
 
-def _decode(kind: type[S], body: bytes) -> S:
+def _decode[S: (OwnerCall, OwnerReply)](kind: type[S], body: bytes) -> S:
     try:
         return msgspec.msgpack.decode(body, type=kind)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:

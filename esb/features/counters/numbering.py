@@ -5,7 +5,6 @@ import asyncio
 import logging
 from collections.abc import Callable, Sequence
 from hashlib import sha256
-from typing import TypeVar
 from uuid import uuid4
 
 from msgspec import Struct
@@ -25,7 +24,6 @@ from esb.plugin.declarations.numbering import Numbering
 from esb.plugin.targets import Receipt
 
 log = logging.getLogger("esb.delivery")
-T = TypeVar("T")
 
 MAX_NOTED_NUMBERS = 4
 """Numbers that the note of a delivery names."""
@@ -174,5 +172,5 @@ class Numberer(SendWrapper):
             log.info("the failure of %s was not reported to the counters: %s", prepared.delivery.id, reason)
 
 
-async def _run(call: Callable[[bytes], T], body: bytes) -> T:
+async def _run[T](call: Callable[[bytes], T], body: bytes) -> T:
     return call(body) if len(body) <= MAX_INLINE_BYTES else await asyncio.to_thread(call, body)

@@ -10,7 +10,7 @@ import sqlite3
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 from msgspec import Struct
@@ -34,7 +34,6 @@ from esb.errors import EsbError, StoreError, describe
 TABLES: Final = tuple(name for name in SEALED if name != "conversion")
 
 log = logging.getLogger("esb.store")
-T = TypeVar("T")
 
 RETRY_DELAY_S: Final = 30.0
 SCAN_TIMEOUT_S: Final = 3600.0
@@ -197,7 +196,7 @@ class Conversion:
             await self._writer.enqueue_transaction(partial(_restart, total=0))
             raise StoreError(f"values in {', '.join(tables)} still have an earlier key")
 
-    async def _scan(self, query: Callable[[sqlite3.Connection], T]) -> T:
+    async def _scan[T](self, query: Callable[[sqlite3.Connection], T]) -> T:
         """Reads on a connection of its own, so that lanes and operators do not wait."""
         readers = Readers(self._folder)
         try:

@@ -3,7 +3,7 @@
 import secrets
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from types import UnionType
-from typing import Any, Final, Literal, TypeVar, cast
+from typing import Any, Final, Literal, cast
 
 from aiohttp import web
 from msgspec import Struct
@@ -22,7 +22,6 @@ from esb.features.page.posted_form import FormOrigin, PostedForm
 from esb.features.page.rendering import render
 from esb.groups import group_by
 
-T = TypeVar("T", bound=Mapping[str, object])
 """The type of the response of an endpoint. A test compares it with that of the handler."""
 
 NOTICE_COOKIE: Final = "esb_notice"
@@ -87,7 +86,7 @@ class PageRequest:
         self._later = 0
         """The held items that the actions of this request have left alone, because their form did not show them."""
 
-    async def get(self, kind: type[T] | UnionType, path: str, /, **parameters: object) -> T:
+    async def get[T: Mapping[str, object]](self, kind: type[T] | UnionType, path: str, /, **parameters: object) -> T:
         """Calls a GET endpoint as this user, and returns its response. Parameters that are None or empty are left out.
         Raises Refused.
         """
@@ -95,7 +94,7 @@ class PageRequest:
             T, await self._call("GET", path, {name: value for name, value in parameters.items() if value != ""})
         )
 
-    async def post(self, kind: type[T] | UnionType, path: str, /, **parameters: object) -> T:
+    async def post[T: Mapping[str, object]](self, kind: type[T] | UnionType, path: str, /, **parameters: object) -> T:
         """Calls a POST endpoint as this user, and returns its response. Parameters that are None are left out. Raises
         Refused.
         """

@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping, Sequence
 from functools import partial
 from itertools import batched
-from typing import Annotated, Any, Final, TypedDict, TypeVar, cast, get_args
+from typing import Annotated, Any, Final, TypedDict, cast, get_args
 
 from msgspec.structs import asdict, replace
 
@@ -69,7 +69,6 @@ from esb.features.replay.unfinished import is_unfinished, read_command
 from esb.message.delivery_marks import planned_values
 from esb.plugin.option_types import Duration, Rate
 
-U = TypeVar("U", Duration, Rate)
 MAX_TRIED: Final = 200
 """Items of one store that a dry run plans; the replay plans each of the others before it sends it."""
 MAX_OUTPUTS: Final = 3
@@ -350,7 +349,7 @@ def _started_json(run: ReplayRun) -> ReplayStarted:
     return {"name": run.name, "next": f"esb replays show {run.name}", "selected": run.selected, "warnings": []}
 
 
-def parse_option(kind: type[U], option: str, text: str) -> U:
+def parse_option[U: (Duration, Rate)](kind: type[U], option: str, text: str) -> U:
     """Parses the text of an option as a rate or a duration. Raises BadRequest."""
     try:
         return kind.parse(text)

@@ -7,7 +7,7 @@ from contextlib import suppress
 from datetime import tzinfo
 from functools import partial
 from itertools import product
-from typing import Any, TypeVar
+from typing import Any
 
 from esb.admin.access.redactor import Received, masking_redactor
 from esb.admin.control_bus import ControlBus
@@ -37,7 +37,6 @@ from esb.features.tables.table import Table
 from esb.message.masking import Mask
 from esb.message.xml.element_text import operand_text
 
-T = TypeVar("T")
 MAX_SEARCHED = 200
 """The number of held messages of each route and kind that are searched for missing rows."""
 MAX_EXAMPLES = 5
@@ -46,7 +45,7 @@ _AFTER_DELIVERIES = (sys.maxsize, 0)
 """The position in a list of held items from which on it has only messages."""
 
 
-async def examine_held(
+async def examine_held[T](
     control: ControlBus,
     selections: Sequence[Selection],
     examine: Callable[[StoredItem], T],

@@ -6,7 +6,7 @@ The store has a copy for backups."""
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 from msgspec import Struct
@@ -35,8 +35,6 @@ from esb.features.tables.row_edits import (
 )
 from esb.features.tables.table import TableFile
 from esb.message.caches import sized_cache
-
-T = TypeVar("T")
 
 MAX_EDITS: Final = 200_000
 KEEP_CONTAINED_S: Final = 90 * 86400
@@ -109,7 +107,7 @@ def read_edits(data: Path, name: str) -> OpenEdits | None:
     return _read_record(edits_path(data, name), _decode_once)
 
 
-def _read_record(path: Path, decode: Callable[[Path], T]) -> T | None:
+def _read_record[T](path: Path, decode: Callable[[Path], T]) -> T | None:
     try:
         return decode(path)
     except FileNotFoundError, PermissionError:  # another user checks the files

@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Iterable, Sequence
 from operator import eq
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 import msgspec
 from msgspec import Struct
@@ -12,7 +12,6 @@ from esb.features.tables.differences import align_rows, compare_rows
 from esb.features.tables.table import Cells, TableFile
 from esb.groups import group_by
 
-T = TypeVar("T")
 Key = tuple[str, ...]
 NamedCells = dict[str, str]
 """Cells by the name of their column in lower case, because another version may have other columns."""
@@ -65,7 +64,7 @@ class EditDecoder:
     def _share_text(self, text: str) -> str:
         return self._texts.setdefault(text, text)
 
-    def _share(self, part: T) -> T:
+    def _share[T](self, part: T) -> T:
         shared: T = self._parts.setdefault(msgspec.msgpack.encode(part), part)
         return shared
 

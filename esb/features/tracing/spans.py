@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -23,7 +23,6 @@ from esb.errors import EsbError
 from esb.features.tracing.otlp_tracer import TRACE_HEADERS, Span, Tracer
 from esb.plugin.sources import Accepted, Incoming
 
-T = TypeVar("T")
 Results = Sequence[Accepted | Exception]
 
 _SPAN_NAMES = {"split": "split", "fold": "aggregate", "fold-here": "aggregate", "remote": "request"}
@@ -184,7 +183,7 @@ class TracingWrapper(AcceptWrapper, frozen=True, kw_only=True):
         span.end(planned.state if planned.state in HELD_STATES else "")
         return acceptance
 
-    async def wrap(self, operation: str, message: Incoming, work: Awaitable[T]) -> T:
+    async def wrap[T](self, operation: str, message: Incoming, work: Awaitable[T]) -> T:
         """Awaits another operation of accepting a message."""
         with ending(self._start_span(operation, message)):
             return await work

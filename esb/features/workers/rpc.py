@@ -6,7 +6,7 @@ import logging
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import msgspec
 from msgspec import Raw, Struct
@@ -21,8 +21,6 @@ RETRY_AFTER_S = 2.0
 """The retry delay for a sender while the worker that owns its message is away."""
 MAX_FRAME_BYTES = 1 << 30
 """Largest frame."""
-
-T = TypeVar("T")
 
 
 class Frame(Struct, frozen=True, array_like=True):
@@ -91,7 +89,7 @@ class WorkerClient:
         self._numbers = itertools.count(1)
         self._pending: dict[int, asyncio.Future[Raw]] = {}
 
-    async def request(self, content: Any, reply_type: type[T]) -> T:
+    async def request[T](self, content: Any, reply_type: type[T]) -> T:
         """Sends a request to the worker and returns its reply. Raises Busy while the worker is away, which means that
         it got nothing. Raises StoreError when the worker ended before it replied.
         """

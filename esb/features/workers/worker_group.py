@@ -6,7 +6,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanager
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 from uuid import uuid4
 
 import msgspec
@@ -26,8 +26,6 @@ POLL_INTERVAL_S = 0.5
 """Seconds between two attempts to get a lease that another worker holds."""
 AWAY_AFTER_S = 2.0
 """Seconds without a heartbeat after which the owner of a source counts as away."""
-
-T = TypeVar("T")
 
 
 class WorkerGroup:
@@ -63,14 +61,14 @@ class WorkerGroup:
         """The worker that owns this key."""
         return key_owner(key, self.count)
 
-    async def request(self, number: int, content: Any, reply_type: type[T]) -> T:
+    async def request[T](self, number: int, content: Any, reply_type: type[T]) -> T:
         """Sends a request to another worker and returns its reply. Raises Busy while that worker is away, StoreError
         when it ended before it replied."""
         if number not in self._clients:
             self._clients[number] = WorkerClient(f"worker {number}", self.store_folder(number) / "crew.sock")
         return await self._clients[number].request(content, reply_type)
 
-    def add_handler(self, kind: type[T], handle: Callable[[T], Awaitable[object]]) -> None:
+    def add_handler[T](self, kind: type[T], handle: Callable[[T], Awaitable[object]]) -> None:
         """Lets another feature answer requests of its own, which are tagged Structs. Call it before the bus starts."""
         self.handlers[kind] = handle
 

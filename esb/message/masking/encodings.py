@@ -9,7 +9,7 @@ import zlib
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from typing import Final, TypeVar
+from typing import Final
 from urllib.parse import quote, quote_plus
 
 MAX_SEARCHED_BYTES: Final = 32_000_000
@@ -19,7 +19,6 @@ MAX_WORD_CHARS: Final = 4096
 MIN_CUT_CHARS: Final = 16
 """The beginning of a value that is recognised where an error has cut the value."""
 
-T = TypeVar("T")
 
 _MAX_NESTING: Final = 3
 _MAX_PACKING_RATIO: Final = 200
@@ -126,7 +125,7 @@ def count_equal(one: Sequence[object], other: Sequence[object]) -> int:
     return next((at for at, (first, second) in pairs if first != second), min(len(one), len(other)))
 
 
-def find_encoded(
+def find_encoded[T](
     text: str,
     find: Callable[[str], Iterator[tuple[int, int, T]]],
     nesting: int = _MAX_NESTING,

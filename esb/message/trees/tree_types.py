@@ -3,7 +3,7 @@
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cache, cached_property
-from typing import Any, Final, Literal, TypeVar
+from typing import Any, Final, Literal
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -22,7 +22,6 @@ Paths = tuple[tuple[str, FieldType | None], ...]
 """The types by dotted path. None stands for a type that the codec has given."""
 Convert = Callable[[Any, FieldType, Sequence[str]], Any]
 """Gets a value, its type and the formats of a date. Raises ValueError."""
-_Read = TypeVar("_Read", bound=Struct)
 _NO_ARRAYS: Final = Arrays()
 _MAX_NAMES: Final = 500
 """The names that one place remembers, and their characters. A sender can invent any number of names."""
@@ -125,7 +124,7 @@ class TreeTypes:
         reading = TypeReading(format, convert, has_numbers, keeps_spelling, has_counts, arrays == "shape", prefixes)
         return reading.place(shape, tuple(types.items()), arrays=Arrays.of(() if arrays == "shape" else arrays))
 
-    def give(self, read: _Read) -> _Read:
+    def give[Read: Struct](self, read: Read) -> Read:
         """Returns a `Decoded` or a `Part` whose tree has the declared types.
 
         Raises DecodeError, also for a value in a form that the codec has only detected, because a shape declares the

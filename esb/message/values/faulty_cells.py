@@ -3,12 +3,11 @@
 The table stays in use, because it may be a nightly export. Only a message that reads or sends such a cell is held.
 """
 
-from typing import Any, ClassVar, Final, TypeVar
+from typing import Any, ClassVar, Final
 
 from esb.message.guesses import note_guess
 from esb.message.values.typed_values import TypedText
 
-T = TypeVar("T")
 _REMEDY: Final = "correct the cell in the table"
 
 
@@ -31,7 +30,7 @@ class FaultyCell(TypedText):
         return cell
 
 
-def read_cell(value: T) -> T:
+def read_cell[T](value: T) -> T:
     """Returns a value that an expression reads, and holds the message if it is a FaultyCell."""
     if isinstance(value, FaultyCell):
         note_guess(f"a cell has lost its value: {value.fault}", _REMEDY, is_notice=True)

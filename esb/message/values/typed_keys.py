@@ -3,14 +3,13 @@
 import re
 from collections.abc import Container, Mapping
 from decimal import Decimal
-from typing import Any, Final, Literal, TypeVar
+from typing import Any, Final, Literal
 
 from esb.errors import ExpressionError, with_hint
 from esb.message.guesses import note_guess
 from esb.message.values.typed_values import TimeText, decimal_mark_of
 from esb.message.values.value_rules import is_number_key, key_of
 
-K = TypeVar("K")
 TypedFrom = Literal["", "texts", "any"]
 """The values of which a read may have made the numbers of a message: none, texts, or texts and numbers."""
 _TYPES: Final = frozenset((int, Decimal, bool, TimeText))
@@ -39,7 +38,7 @@ def sent_spellings(value: Any, keys: Container[Any]) -> list[Any]:
     return [spelling for spelling in spellings if spelling in keys]
 
 
-def choose_key(own: K, others: list[K], rows: Mapping[K, Any], typed_from: TypedFrom) -> K:
+def choose_key[K](own: K, others: list[K], rows: Mapping[K, Any], typed_from: TypedFrom) -> K:
     """Chooses the key of a lookup table for a typed value that fits several spellings, such as `100` and `0100`.
 
     It takes the key of `rows` that the sender has probably written: the value's `own` key, or one of the `others`.

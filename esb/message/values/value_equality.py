@@ -4,7 +4,7 @@ import re
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from contextlib import suppress
 from datetime import UTC, date, tzinfo
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from esb.errors import ExpressionError, with_hint
 from esb.message.guesses import note_guess, without_guesses
@@ -21,7 +21,6 @@ _NO_DIGITS: Final = re.compile(r"[^0-9]+")
 _NANOSECONDS: Final = re.compile(r":\d\d[.,]\d{6}0*[1-9]")
 """Python would drop these digits, and two times would be equal."""
 _AS_NUMBER: Final = 'write decimal(x), decimal(x, ",") or decimal(x, ".")'
-T = TypeVar("T")
 
 
 class UnclearValue(ExpressionError):
@@ -160,7 +159,7 @@ def _significant_digits(text: str) -> str:
     return _NO_DIGITS.sub("", text).strip("0")
 
 
-def equal_among(values: Iterable[T], is_equal: Callable[[T], bool]) -> Iterator[T]:
+def equal_among[T](values: Iterable[T], is_equal: Callable[[T], bool]) -> Iterator[T]:
     """Yields the values for which `is_equal` is true.
 
     An ambiguous comparison raises its ExpressionError only if no value is equal: `"X"` is in `[true, "X"]`.

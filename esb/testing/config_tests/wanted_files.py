@@ -6,14 +6,12 @@ import base64
 import os
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from msgspec.structs import replace
 
 from esb.config.model import Config
 from esb.config.specs.checks import ScenarioSpec
-
-T = TypeVar("T", bound=ScenarioSpec)
 
 _CONTENT_KEY: Final = "#content of the file"
 _FLAGS: Final = ("exact", "order")
@@ -25,7 +23,7 @@ def folder_of_test(config: Config, spec: ScenarioSpec) -> Path:
     return folder
 
 
-def with_wanted_files(config: Config, spec: T) -> T:
+def with_wanted_files[T: ScenarioSpec](config: Config, spec: T) -> T:
     """The test with the content of each wanted file that exists. Raises OSError."""
     folder = folder_of_test(config, spec)
     expect = dict(spec.expect)

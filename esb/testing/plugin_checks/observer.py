@@ -11,12 +11,10 @@ import time
 from collections.abc import Coroutine
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from weakref import WeakSet
 
 from esb.plugin.process_clock import queued_seconds
-
-T = TypeVar("T")
 
 NOTABLE_HOLD_S: Final = 0.05
 _SIDE: Final[contextvars.ContextVar[str]] = contextvars.ContextVar("side", default="")
@@ -56,7 +54,7 @@ class Observer(logging.Handler):
 
         asyncio.Handle._run = measured  # type: ignore[method-assign,assignment]
 
-    def start(self, call: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def start[T](self, call: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Runs code of the component. All tasks and sockets that it creates count as its own."""
         context = contextvars.copy_context()
         context.run(_SIDE.set, "component")

@@ -6,7 +6,7 @@ import tempfile
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from esb.config.model import Config
 from esb.config.specs.components import ComponentSpec
@@ -23,8 +23,6 @@ from esb.testing.plugin_checks.examples import Example
 from esb.testing.plugin_checks.findings import NotTried, Report, Request, Stuck, Violation
 from esb.testing.plugin_checks.observer import Observer, count_resources
 from esb.testing.plugin_checks.waiting import END_S, QUIET_S, WORK_S, SkippingClock, wait_until
-
-T = TypeVar("T")
 
 OPENS: Final = "it opens and closes"
 ENDS: Final = "it ends when it is cancelled"
@@ -118,7 +116,7 @@ class ComponentTrial:
         return open_component(self.component, spec.options, context)
 
     @asynccontextmanager
-    async def peer(self, start: Callable[[], AbstractAsyncContextManager[T]]) -> AsyncIterator[T]:
+    async def peer[T](self, start: Callable[[], AbstractAsyncContextManager[T]]) -> AsyncIterator[T]:
         """Runs the peer, the simulated other system that the component's sample provides, for the duration of the
         block.
         """

@@ -14,7 +14,7 @@ import ssl
 import struct
 from collections.abc import Callable, Sequence
 from itertools import takewhile
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from esb_plugins.adapters.amqp.properties import Properties
 from esb_plugins.adapters.amqp.property_parser import parse_content_header, parse_short_string
@@ -23,8 +23,6 @@ from pamqp import commands, frame
 from pamqp.base import Frame
 
 from esb import check_egress, connect_socket
-
-M = TypeVar("M", bound=Frame)
 
 METHOD = 1
 HEADER = 2
@@ -256,7 +254,7 @@ class Client(asyncio.Protocol):
 
     # Methods
 
-    async def call(self, method: Frame, reply_type: type[M]) -> M:
+    async def call[M: Frame](self, method: Frame, reply_type: type[M]) -> M:
         """Sends a method on the channel and returns the reply. Only one call may be pending at a time."""
         return await self._request(frame.marshal(method, 1), reply_type)
 
@@ -264,7 +262,7 @@ class Client(asyncio.Protocol):
         """Sends a method that has no reply."""
         self._write(frame.marshal(method, 1))
 
-    async def _request(self, data: bytes, reply_type: type[M]) -> M:
+    async def _request[M: Frame](self, data: bytes, reply_type: type[M]) -> M:
         """Sends encoded data, and returns the reply. Raises ConnectionEnded, also for a reply of another type."""
         self._check_open()
         self._reply = self._loop.create_future()

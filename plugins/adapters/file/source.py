@@ -6,7 +6,6 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, M
 from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager, contextmanager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 from zoneinfo import ZoneInfo
 
 from esb_plugins.adapters.file import claimed_files
@@ -34,7 +33,6 @@ lazy from esb_plugins.adapters.file import left_files
 
 from esb import Accept, Component, Context, Location, Reach, Sample, Source, Unavailable
 
-T = TypeVar("T")
 Listing = Mapping[Path, Sequence[FileState]]
 """The files of each watched folder."""
 SEARCH_INTERVAL_S = 60.0
@@ -218,7 +216,7 @@ class FileSource:
                 raise
             self._record_blocked(folder.parent, folder.name, error)
 
-    def _list_each(self, folders: Sequence[Path], list_files: Callable[[Path], list[T]]) -> dict[Path, list[T]]:
+    def _list_each[T](self, folders: Sequence[Path], list_files: Callable[[Path], list[T]]) -> dict[Path, list[T]]:
         """Returns the result of `list_files` for each folder that can be listed."""
         listings = {}
         for folder in folders:

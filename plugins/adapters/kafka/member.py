@@ -11,7 +11,7 @@ from concurrent.futures import Future
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from queue import SimpleQueue
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Message, TopicPartition
 from esb_plugins.adapters.kafka.cluster import Cluster, Faults, open_cluster
@@ -23,8 +23,6 @@ from esb_plugins.adapters.kafka.records import to_incoming
 
 from esb import BrokerSession, Context, DeliveryError, Incoming, StoreError, Unavailable
 from esb import Consumer as SourceLoop
-
-T = TypeVar("T")
 
 MAX_RECORDS: Final = 256
 POLL_S: Final = 0.1
@@ -71,7 +69,7 @@ class ClientThread:
         self._calls: SimpleQueue[tuple[Callable[[], Any], Future[Any]] | None] = SimpleQueue()
         threading.Thread(target=self._serve, name=name, daemon=True).start()
 
-    async def run(self, call: Callable[[], T]) -> T:
+    async def run[T](self, call: Callable[[], T]) -> T:
         """Runs a call in the thread, and returns its result.
 
         A cancellation ends the wait, but the call is still made.

@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager, suppress
 from datetime import UTC, datetime
 from functools import partial
 from posixpath import basename, dirname, join
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import aioftp
 from aioftp.common import Code, SSLSessionBoundContext
@@ -34,7 +34,6 @@ from msgspec.structs import replace
 
 from esb import Context, SentSecrets, Tls, Unauthorized, Unavailable, keep_alive, one_line, unreachable
 
-T = TypeVar("T")
 MAX_REPLY_LINES: Final = 1000
 MAX_LINE_BYTES: Final = 4096
 WIRE_ENCODING: Final = "latin-1"
@@ -340,7 +339,7 @@ class FtpSession:
         names = (name, name.upper()) if _is_native(path) else (name,)
         return next((entry.size for entry in entries if entry.name in names), None)
 
-    async def _if_known(self, command: str, send: Callable[[str], Awaitable[T]]) -> T | None:
+    async def _if_known[T](self, command: str, send: Callable[[str], Awaitable[T]]) -> T | None:
         """Sends an optional command and returns its result, or None if the server does not offer it.
 
         A command that the server does not know is not sent again.
@@ -422,7 +421,7 @@ class FtpSession:
         self._last_reply = one_line(f"{code} {_from_wire(' '.join(line.strip(' -') for line in lines))}", 500)
         return _from_wire(lines[-1]).strip()
 
-    async def _call(self, request: Awaitable[T]) -> T:
+    async def _call[T](self, request: Awaitable[T]) -> T:
         """Awaits a request within the time limit. Raises Refused for a refusal, and OSError for a broken connection."""
         try:
             return await within(self._seconds, request)

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
-from typing import Final, Protocol, TypeVar, runtime_checkable
+from typing import Final, Protocol, runtime_checkable
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -17,7 +17,6 @@ CHUNK_BYTES: Final = 1 << 20
 UNKNOWN_SIZE: Final = -1
 """The size of a file for which the server names none."""
 
-T = TypeVar("T")
 Sink = Callable[[bytes], Awaitable[None]]
 
 
@@ -127,7 +126,7 @@ class SetsModes(Protocol):
         ...
 
 
-async def within(seconds: float, request: Awaitable[T]) -> T:
+async def within[T](seconds: float, request: Awaitable[T]) -> T:
     """Waits for an answer of the server. Raises TimeoutError."""
     try:
         async with asyncio.timeout(seconds):

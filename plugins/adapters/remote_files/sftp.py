@@ -10,7 +10,7 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import lru_cache
 from posixpath import dirname, join
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import asyncssh
 from asyncssh.constants import (
@@ -40,7 +40,6 @@ from esb_plugins.file_kit.source_rules import IS_LINK, NOT_A_FILE
 
 from esb import Context, Secret, SecretMissing, Unauthorized, Unavailable, describe, keep_alive, read_pem, unreachable
 
-T = TypeVar("T")
 _STATUS_NAMES: Final = {
     asyncssh.FX_NO_SUCH_FILE: "no such file",
     asyncssh.FX_PERMISSION_DENIED: "permission denied",
@@ -261,7 +260,7 @@ class SftpSession:
             raise
         await self._call(file.close())
 
-    async def _call(self, request: Awaitable[T]) -> T:
+    async def _call[T](self, request: Awaitable[T]) -> T:
         """Awaits a request within the time limit. Raises Refused for a refusal, and OSError for a broken connection."""
         try:
             return await within(self._seconds, request)

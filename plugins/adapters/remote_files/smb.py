@@ -7,7 +7,7 @@ from concurrent.futures import Future
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from queue import SimpleQueue
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from esb_plugins.adapters.remote_files.address import Address
 from esb_plugins.adapters.remote_files.options import SmbOptions, address_of
@@ -55,8 +55,6 @@ _LOGIN_REFUSED: Final = {
 }  # fmt: skip
 _SESSION_ENDED: Final = {0xC0000008, 0xC00000C9, 0xC0000128, 0xC0000203, 0xC000035C}
 """The server has closed the file, the share or the session."""
-
-T = TypeVar("T")
 
 
 class Missing(Refused):
@@ -167,7 +165,7 @@ class SmbSession:
         if file.connected:
             await self._call(file.close)
 
-    async def _call(self, call: Callable[..., T], *arguments: Any) -> T:
+    async def _call[T](self, call: Callable[..., T], *arguments: Any) -> T:
         """Runs a blocking call in the session's thread, within the time limit. Raises Refused or OSError."""
         try:
             return await within(self._timeout_s, self._in_thread(call, *arguments))
@@ -178,7 +176,7 @@ class SmbSession:
         except Exception as error:  # the library raises whatever has ended its receiving thread
             raise ConnectionError(f"the connection has failed: {describe(error)[:200]}") from error
 
-    def _in_thread(self, call: Callable[..., T], *arguments: Any) -> asyncio.Future[T]:
+    def _in_thread[T](self, call: Callable[..., T], *arguments: Any) -> asyncio.Future[T]:
         result: Future[T] = Future()
         self._calls.put(partial(_settle, result, partial(call, *arguments)))
         return asyncio.wrap_future(result)
@@ -188,7 +186,7 @@ class SmbSession:
             call()
 
 
-def _settle(result: Future[T], call: Callable[[], T]) -> None:
+def _settle[T](result: Future[T], call: Callable[[], T]) -> None:
     """Runs a call, and puts its result or error into the future, unless the future was cancelled."""
     if result.set_running_or_notify_cancel():
         try:

@@ -5,7 +5,7 @@ import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final, NamedTuple, TypeVar, cast
+from typing import Any, Final, NamedTuple, cast
 
 from esb_plugins.adapters.http.serving.body import MAX_INLINE_BYTES
 from esb_plugins.adapters.soap.envelope import (
@@ -44,7 +44,6 @@ _CONTROL: Final = re.compile(
     re.IGNORECASE,
 )
 
-T = TypeVar("T")
 MAX_NAMESPACE_CHARS: Final = 1024
 """Each tag and each detached element repeats the name of its namespace."""
 _PARSER: Final = Parser()
@@ -84,7 +83,7 @@ def _find_wrong_byte(body: bytes) -> str:
     return ""
 
 
-async def compute(context: Context, size: int, call: Callable[..., T], *arguments: Any) -> T:
+async def compute[T](context: Context, size: int, call: Callable[..., T], *arguments: Any) -> T:
     """Calls a function directly, or in a thread if `size` is large, so that a large body does not block the event
     loop.
     """

@@ -5,7 +5,7 @@ square of the lines.
 """
 
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from esb_plugins.formats.edi.separators import Segment
 
@@ -14,7 +14,6 @@ from esb import ExpressionError
 MAX_LOOP_DEPTH: Final = 40
 _SHORT_SEGMENTS: Final = 40
 """A list up to this length is searched again at each call."""
-_T = TypeVar("_T")
 
 
 class SegmentIndex:
@@ -30,12 +29,12 @@ class SegmentIndex:
         self.source = source
         self._results: dict[Hashable, Any] = {}
 
-    def cached(self, compute: Callable[..., _T], *arguments: Hashable) -> _T:
+    def cached[T](self, compute: Callable[..., T], *arguments: Hashable) -> T:
         """The result of `compute(self, *arguments)`, which is called once."""
         key = (compute, arguments)
         if key not in self._results:
             self._results[key] = compute(self, *arguments)
-        result: _T = self._results[key]
+        result: T = self._results[key]
         return result
 
     def positions(self, tag: str) -> Sequence[int]:

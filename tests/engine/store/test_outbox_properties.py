@@ -7,7 +7,7 @@ import tempfile
 from collections.abc import Awaitable
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -35,7 +35,6 @@ from esb.errors import Conflict
 
 pytestmark = pytest.mark.slow
 
-T = TypeVar("T")
 
 TARGETS = ("erp", "wms", "bank")
 ENDS = (*["delivered"] * 6, "dead", "expired", "dropped", "parked", "superseded")
@@ -67,7 +66,7 @@ class Outbox(RuleBasedStateMachine):
         self.context: AbstractAsyncContextManager[Store] | None = None
         self.folder = self.place / "0"
 
-    def do(self, transaction: Awaitable[T]) -> T:
+    def do[T](self, transaction: Awaitable[T]) -> T:
         async def run() -> T:
             return await transaction
 

@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Iterator, Mapping
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from urllib.parse import parse_qsl
 
 from msgspec.structs import replace
@@ -17,7 +17,6 @@ from esb.expressions import Environment, ExpressionProblems
 from esb.expressions.secret_references import REFERENCE
 from esb.plugin.option_types import Duration
 
-R = TypeVar("R", LoginCall, TokenRequest)
 Fault = tuple[str, str, str]
 """The key, what is wrong, and what would be right."""
 
@@ -81,7 +80,9 @@ def with_base(spec: AuthSpec, logins: Mapping[str, AuthSpec], diagnostics: Diagn
     return spec
 
 
-def _convert(content: Mapping[str, Any], kind: type[R], place: Place, diagnostics: Diagnostics) -> R | None:
+def _convert[R: (LoginCall, TokenRequest)](
+    content: Mapping[str, Any], kind: type[R], place: Place, diagnostics: Diagnostics
+) -> R | None:
     own = {key: value for key, value in content.items() if key in kind.__struct_fields__}
     return structs.convert(own, kind, place, diagnostics)
 

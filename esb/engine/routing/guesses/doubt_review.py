@@ -1,7 +1,7 @@
 """Decides whether the doubts of a planned message hold it, or only give a line of `esb explain`."""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -18,7 +18,6 @@ from esb.errors import MessageError
 from esb.message.guesses import WORK, Guess, Work, call_with, is_noting_guesses, report_guess
 from esb.message.message import Message
 
-T = TypeVar("T")
 _WITH_CELLS: Final = frozenset(("delimited", "null cells"))
 
 
@@ -155,7 +154,7 @@ class DoubtReview:
         )
 
 
-def call_with_rows(doubt: Doubt, plan: Callable[[], T], *, times: int) -> T | None:
+def call_with_rows[T](doubt: Doubt, plan: Callable[[], T], *, times: int) -> T | None:
     """Tests the effect of a table's doubtful rows: calls `plan` as a preview in which the `read` step gives each of
     them `times` times. Returns the result, or None if it fails then.
     """

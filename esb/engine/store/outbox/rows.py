@@ -7,7 +7,7 @@ import sqlite3
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from itertools import count, islice
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import msgspec
 from msgspec import Struct
@@ -38,8 +38,6 @@ from esb.plugin.remote_steps import ROUTE_PREFIX, Answer
 from esb.plugin.targets import Reply
 
 Row = tuple[Any, ...]
-T = TypeVar("T")
-Response = TypeVar("Response", bound=Answer | Reply)
 
 DECODE_ERRORS = (msgspec.DecodeError, TypeError, ValueError)
 
@@ -296,7 +294,7 @@ def _handover_key(message: NewMessage, key: str) -> HandoverKey:
     )
 
 
-def _extended(items: list[T] | None, more: list[T]) -> list[T]:
+def _extended[T](items: list[T] | None, more: list[T]) -> list[T]:
     """Extends a list of a pending write that may still be None, and returns it."""
     if items is None:
         return more
@@ -463,7 +461,7 @@ def _converted_params(decoded: Any) -> DeliveryParams:
     return msgspec.convert((values, texts, header_text(media) or None, head), DeliveryParams)
 
 
-def unpack_response(packed: bytes, kind: type[Response]) -> Response:
+def unpack_response[Response: Answer | Reply](packed: bytes, kind: type[Response]) -> Response:
     """Decodes the response of a target or a route. Raises one of DECODE_ERRORS."""
     try:
         return msgspec.msgpack.decode(packed, type=kind)
@@ -473,7 +471,7 @@ def unpack_response(packed: bytes, kind: type[Response]) -> Response:
         return msgspec.msgpack.decode(pack(decoded | texts), type=kind)
 
 
-def _decode(packed: bytes, decode: Callable[[bytes], T], convert: Callable[[Any], T]) -> T:
+def _decode[T](packed: bytes, decode: Callable[[bytes], T], convert: Callable[[Any], T]) -> T:
     """Decodes a cell, and converts it if it has other types than expected.
 
     Releases up to 0.6 stored the values of plugins as they came: `convert` makes texts of them.

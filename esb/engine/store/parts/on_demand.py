@@ -6,7 +6,7 @@ So the query or the change meets only single rows.
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from esb.engine.store.parts.dividing import UNDIVIDABLE
 from esb.engine.store.parts.registry import KEPT_WHOLE, RowsJoined
@@ -14,7 +14,6 @@ from esb.errors import StoreError, describe
 from esb.message.guesses import call_with
 
 log = logging.getLogger("esb.store")
-T = TypeVar("T")
 
 Run = Callable[[Callable[[Any], Any]], Awaitable[Any]]
 """Calls a function with a connection or a transaction, and gives its result."""
@@ -22,7 +21,7 @@ Divide = Callable[[int], Awaitable[object]]
 """Divides the part in this row of the store."""
 
 
-async def run_on_rows(run: Run, divide: Divide, call: Callable[[Any], T]) -> T:
+async def run_on_rows[T](run: Run, divide: Divide, call: Callable[[Any], T]) -> T:
     """Runs `call`, and runs it again after dividing the parts for which it raises RowsJoined.
 
     The call gets a part as it is stored if that is damaged, and all parts if the store cannot be written.

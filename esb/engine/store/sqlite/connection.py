@@ -6,7 +6,7 @@ import sqlite3
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import aiosqlite
 
@@ -21,13 +21,12 @@ from esb.engine.store.sqlite.open_checks import as_store_error, check_header, ch
 from esb.message.cipher import NO_CIPHER, Cipher
 
 log = logging.getLogger("esb.store")
-T = TypeVar("T")
 
 RECOVERY_TIMEOUT_S = 5.0
 """Seconds that opening waits for a reader that recovers the file after an unclean end; that takes a moment."""
 
 
-async def run_in_thread(connection: aiosqlite.Connection, call: Callable[..., T], *arguments: Any) -> T:
+async def run_in_thread[T](connection: aiosqlite.Connection, call: Callable[..., T], *arguments: Any) -> T:
     """Runs a plain function on the raw connection, in its thread: one thread switch, not one for each statement.
 
     Waits for the end of the function also when the caller is cancelled, so that nothing is left half done. aiosqlite
@@ -113,7 +112,7 @@ class WritingConnection:
         assert self._numbers is not None
         return self._numbers
 
-    async def run(self, call: Callable[..., T], *arguments: Any) -> T:
+    async def run[T](self, call: Callable[..., T], *arguments: Any) -> T:
         """Runs a function on the raw connection, in its thread."""
         if self._open is None:
             raise sqlite3.ProgrammingError("the store's connection is closed")

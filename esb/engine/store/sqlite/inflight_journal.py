@@ -16,13 +16,12 @@ import struct
 import zlib
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from esb.config.durable_write import as_disk_error
 from esb.plugin.activity import Activity
 
 log = logging.getLogger("esb.store")
-R = TypeVar("R")
 
 _HEAD = struct.Struct("<8sqq8x")
 _SLOT = struct.Struct("<BB?xI16s8x")
@@ -207,7 +206,7 @@ class InflightJournal:
         """Records something as in progress during the block."""
         return InflightBlock(self, encode_entry(kind, key, step))
 
-    async def watch(self, keys: Sequence[int | str], attempt: Callable[[], Awaitable[R]]) -> R:
+    async def watch[R](self, keys: Sequence[int | str], attempt: Callable[[], Awaitable[R]]) -> R:
         """Runs an attempt, and records its deliveries as `active` whenever they do more than wait."""
         entries = [encode_entry("active", key) for key in keys]
         self.reserve(len(keys))

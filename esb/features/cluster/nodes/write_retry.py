@@ -3,18 +3,16 @@
 import asyncio
 import logging
 from collections.abc import Callable
-from typing import TypeVar
 
 from esb.errors import EsbError, describe
 
 log = logging.getLogger("esb.store")
-T = TypeVar("T")
 
 RETRY_DELAY_S = 1.0
 """Seconds before a failed write is repeated."""
 
 
-def write_until_done(write: Callable[[], asyncio.Future[T]], what: str) -> asyncio.Future[T]:
+def write_until_done[T](write: Callable[[], asyncio.Future[T]], what: str) -> asyncio.Future[T]:
     """Calls `write` at once, and again after each failure. The future gives the result of the write that succeeds.
 
     `what` names the written thing in the log. Cancelling the future ends the repetition.

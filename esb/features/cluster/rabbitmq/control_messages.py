@@ -5,7 +5,6 @@ JSON, as the admin API returns it.
 """
 
 from collections.abc import Sequence
-from typing import TypeVar
 
 import msgspec
 from msgspec import Struct
@@ -62,11 +61,9 @@ class NodeReply(Struct, frozen=True, array_like=True):
     body: bytes = b""
 
 
-S = TypeVar("S", NodeHeartbeat, Request, NodeReply)
-
 encode = msgspec.msgpack.Encoder().encode
 
 
-def decode(kind: type[S], data: bytes) -> S:
+def decode[S: (NodeHeartbeat, Request, NodeReply)](kind: type[S], data: bytes) -> S:
     """Decodes a control message of this kind. Raises DecodeError for other content and for a newer version."""
     return decode_versioned(msgspec.msgpack.Decoder(kind).decode, data, kind.__name__.lower(), VERSION)

@@ -6,7 +6,7 @@ one is refused.
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import msgspec
 from msgspec import Struct
@@ -127,8 +127,6 @@ class Versioned(Protocol):
     def version(self) -> int: ...
 
 
-F = TypeVar("F", bound=Versioned)
-
 _encode = msgspec.msgpack.Encoder(enc_hook=str).encode
 _decode_deliveries = msgspec.msgpack.Decoder(DeliveryFrame).decode
 _decode_receipts = msgspec.msgpack.Decoder(ReceiptFrame).decode
@@ -217,7 +215,7 @@ def decode_receipts(data: bytes) -> ReceiptFrame:
     return decode_versioned(_decode_receipts, data, "frame of receipts")
 
 
-def decode_versioned(decode: Callable[[bytes], F], data: bytes, name: str, version: int = VERSION) -> F:
+def decode_versioned[F: Versioned](decode: Callable[[bytes], F], data: bytes, name: str, version: int = VERSION) -> F:
     """Decodes `data`, and checks its version. Raises DecodeError for other bytes, and for a version newer than
     `version`.
     """

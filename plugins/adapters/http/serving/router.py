@@ -3,14 +3,13 @@
 import re
 from collections.abc import Iterator
 from types import EllipsisType
-from typing import Final, Generic, TypeVar
+from typing import Final
 from urllib.parse import unquote_to_bytes
 
 from msgspec import Struct
 
 from esb import OptionError
 
-T = TypeVar("T")
 Shape = tuple[str | EllipsisType | None, ...]
 METHODS: Final = ("GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS")
 _METHODS_AND_PATH: Final = re.compile(r"(\*|[A-Z]+(?:\s*,\s*[A-Z]+)*)\s+(/\S*)")
@@ -89,7 +88,7 @@ def decode_segment(part: str) -> str:
     return unquote_to_bytes(part).decode() if "%" in part else part
 
 
-class Router(Generic[T]):
+class Router[T]:
     """Maps patterns to handlers. No operation depends on the number of routes."""
 
     def __init__(self) -> None:
