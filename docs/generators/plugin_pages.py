@@ -5,6 +5,7 @@ import ast
 import inspect
 import re
 import sys
+from annotationlib import Format, get_annotations
 from collections.abc import Iterator, Mapping
 from itertools import pairwise
 from pathlib import Path
@@ -113,9 +114,14 @@ def _parts(kind: type) -> list[type]:
     return [*(base for base in kind.__mro__ if base.__name__[0] == "_" and base.__module__ == kind.__module__), kind]
 
 
+def _annotations(owner: Any) -> dict[str, str]:
+    """The annotations as they are written."""
+    return get_annotations(owner, format=Format.STRING)
+
+
 def list_members(kind: type) -> dict[str, str]:
     """The public fields, properties and methods of a class, each with its type and default."""
-    members = {name: str(annotation) for part in _parts(kind) for name, annotation in part.__annotations__.items()}
+    members = {name: text for part in _parts(kind) for name, text in _annotations(part).items()}
     for field in msgspec.structs.fields(kind) if issubclass(kind, msgspec.Struct) else ():
         if isinstance(field.default, str | int | float | tuple):
             members[field.name] += f" = {field.default!r}".replace("'", '"')
@@ -124,14 +130,14 @@ def list_members(kind: type) -> dict[str, str]:
     for name, member in vars(kind).items():
         function = member.fget if isinstance(member, property) else member
         if inspect.isfunction(function) and not name.startswith("_"):
-            members[name] = function.__annotations__["return"] if function is not member else _signature(function)
+            members[name] = _annotations(function)["return"] if function is not member else _signature(function)
     return {name: text for name, text in members.items() if name[0] != "_"}
 
 
 def _signature(function: Any) -> str:
     parameters = ", ".join(list(inspect.signature(function).parameters)[1:])
     prefix = "async " if inspect.iscoroutinefunction(function) else ""
-    return f"{prefix}({parameters}) -> {function.__annotations__['return']}"
+    return f"{prefix}({parameters}) -> {_annotations(function)['return']}"
 
 
 def _row(*cells: str) -> str:

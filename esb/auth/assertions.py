@@ -1,5 +1,7 @@
 """Signed assertions (RFC 7523): a JWT that proves the client, or that is itself the grant."""
 
+# ruff: noqa: UP037 - a class would load the lazy types of fields without quotes
+
 import uuid
 import warnings
 from base64 import urlsafe_b64encode
@@ -35,7 +37,7 @@ class SigningKey(Struct, frozen=True):
     """A private key, with the fields of the JWT's header that its file gives. `account` is the address of a service
     account."""
 
-    key: RSAKey | ECKey
+    key: "RSAKey | ECKey"
     header: Mapping[str, str]
     account: str | None = None
 

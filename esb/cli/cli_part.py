@@ -2,6 +2,8 @@
 `COMMANDS`.
 """
 
+# ruff: noqa: UP037 - a class would load the lazy types of fields without quotes
+
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 
@@ -23,20 +25,20 @@ Finding = dict[str, str]
 class WorkerCommands(Struct, frozen=True, kw_only=True):
     """The work of `esb run`, `esb backup` and `esb restore` for a bus with workers. Each raises StoreError."""
 
-    supervise: Callable[[Config, int, Sequence[str], Callable[[], Config | None], ServiceManager], int]
+    supervise: "Callable[[Config, int, Sequence[str], Callable[[], Config | None], ServiceManager], int]"
     """Runs so many workers with these arguments, and returns the exit code. The function is a `LoadLast`."""
-    make_group: Callable[[int, int, Path], Workers]
+    make_group: "Callable[[int, int, Path], Workers]"
     """Takes the number of this worker, the number of all, and the data folder."""
-    adapt_config: Callable[[Config, int, int], Config]
-    back_up: Callable[[Path, Mapping[str, object]], Awaitable[BackedUp]]
-    restore: Callable[[Path, Path, float], Restored]
+    adapt_config: "Callable[[Config, int, int], Config]"
+    back_up: "Callable[[Path, Mapping[str, object]], Awaitable[BackedUp]]"
+    restore: "Callable[[Path, Path, float], Restored]"
 
 
 class DoctorChecks(Struct, frozen=True, kw_only=True):
     """Further findings of `esb doctor`."""
 
-    always: Callable[[Config], Sequence[Finding]]
-    while_running: Callable[[Config], Sequence[Finding]] = lambda config: ()
+    always: "Callable[[Config], Sequence[Finding]]"
+    while_running: "Callable[[Config], Sequence[Finding]]" = lambda config: ()
     """May ask the bus, and raise the errors of that request."""
 
 
@@ -47,16 +49,16 @@ async def _announce_nothing(config: Config) -> None:
 class CliPart(Struct, frozen=True, kw_only=True):
     """The additions of one feature to the commands of the core, as its hook `esb_cli` returns them.
 
-    Many commands call the hook, so each function imports its modules itself.
+    Many commands call the hook, so the features import their modules lazily.
     """
 
     verbs: Callable[[str], Sequence[click.Command]] = lambda group: ()
     """Further commands for the group with this name, such as `messages`."""
     before_load: Callable[[Path], bool] = lambda data_folder: False
     """Called by `esb run` before it reads the configuration, but not in each worker. True if it wrote files."""
-    announce: Callable[[Config], Awaitable[None]] = _announce_nothing
+    announce: "Callable[[Config], Awaitable[None]]" = _announce_nothing
     """Logs further lines after `esb run` has said that the bus runs."""
-    render_status: Callable[[Path | None, BusStatus], str] | None = None
+    render_status: "Callable[[Path | None, BusStatus], str] | None" = None
     """Makes the HTML of `esb status --html` from the configuration file and the status."""
     doctor: Callable[[], DoctorChecks] | None = None
     workers: Callable[[], WorkerCommands] | None = None

@@ -1,5 +1,7 @@
 """`esb send`: sends a file into a route."""
 
+# ruff: noqa: UP037 - a class would load the lazy types of fields without quotes
+
 import base64
 from collections import Counter
 from pathlib import Path
@@ -38,7 +40,7 @@ class DryDelivery(TypedDict):
     target: str
     values: dict[str, str]
     headers: dict[str, str]
-    body: BodyJson | None
+    body: "BodyJson | None"
 
 
 class DryHeld(TypedDict):

@@ -5,9 +5,7 @@ that changes no result needs neither.
 """
 
 from contextvars import ContextVar
-from typing import Final, Protocol, TypeVar
-
-C = TypeVar("C")
+from typing import Final, Protocol
 
 IS_IN_POOL: Final = ContextVar("is_in_pool", default=False)
 
@@ -25,7 +23,7 @@ def require_bus() -> None:
         raise NeedsBus
 
 
-class Tally(Protocol[C]):
+class Tally[C](Protocol):
     """A counter over messages that stays correct when child processes (the planner pool) process some of them.
 
     After each message a process of the pool takes the counts of its copy, and the bus adds them to its own.

@@ -10,12 +10,9 @@ from collections import OrderedDict
 from collections.abc import Callable, Hashable, Sequence
 from functools import lru_cache, wraps
 from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
-from typing import Any, Final, ParamSpec, Protocol, TypeVar, cast
+from typing import Any, Final, Protocol, cast
 
 MAX_FUNCTION_CACHE_BYTES: Final = 4_000_000
-
-P = ParamSpec("P")
-R_co = TypeVar("R_co", covariant=True)
 
 
 def measure_bytes(value: object, limit: int = sys.maxsize) -> int:
@@ -111,10 +108,10 @@ class SizedCache[K: Hashable, V]:
             self._used_bytes -= entry[1]
 
 
-class CachedFunction(Protocol[P, R_co]):
+class CachedFunction[**P, R](Protocol):
     """A function that remembers its results."""
 
-    def __call__(self, *arguments: P.args, **options: P.kwargs) -> R_co: ...
+    def __call__(self, *arguments: P.args, **options: P.kwargs) -> R: ...
 
     def cache_clear(self) -> None: ...
 

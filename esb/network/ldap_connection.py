@@ -18,8 +18,8 @@ def open_ldap(url: str, context: ssl.SSLContext, timeout_s: float) -> Iterator[A
     followed: the password would go to a server that the configuration does not name. Raises Unavailable, also for the
     errors of ldap3 in the block."""
     with warnings.catch_warnings(action="ignore", category=DeprecationWarning):  # ldap3 uses old names of pyasn1
-        import ldap3
-        from ldap3.core.exceptions import LDAPException
+        import ldap3  # noqa: PLC0415
+        from ldap3.core.exceptions import LDAPException  # noqa: PLC0415
 
     address = urlsplit(url)
     host = address.hostname or ""

@@ -1,6 +1,7 @@
 """Refuses an object of a plugin that has a member under its former name, which the bus would never look at."""
 
 import inspect
+from annotationlib import Format
 from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from typing import Any, Final
@@ -16,7 +17,7 @@ class RenamedMember(OptionError):
 def _is_method(argument_count: int, value: Any) -> bool:
     """Returns whether the value can be called with so many arguments."""
     try:
-        inspect.signature(value).bind(*[None] * argument_count)
+        inspect.signature(value, annotation_format=Format.STRING).bind(*[None] * argument_count)
     except TypeError:
         return False
     except ValueError:  # a built-in function without a signature

@@ -340,7 +340,7 @@ def main() -> None:
         if RABBIT:
             say("The demo starts its own RabbitMQ. Every delivery passes it.")
             sys.path.insert(0, str(ROOT / "tests"))
-            from support.servers.rabbit import rabbit
+            from support.servers.rabbit import rabbit  # noqa: PLC0415
 
             shutil.rmtree(ROOM.with_name("demo-broker"), ignore_errors=True)
             broker = stack.enter_context(rabbit(ROOM.with_name("demo-broker"))).url

@@ -177,7 +177,7 @@ def rejected_files(name: str, rejected: Sequence[tuple[int | None, bytes, str]],
     workbook = _WORKBOOK_NAME.fullmatch(name)
     if workbook or format == "xlsx":
         with suppress(ImportError, MessageError):  # another codec has made the rows
-            from esb_plugins.formats.xlsx import row_parts
+            from esb_plugins.formats.xlsx import row_parts  # noqa: PLC0415
 
             return {fit_name(workbook[1] if workbook else name, ".bad.xlsx"): row_parts.format_rejected(rejected)}
     if format not in _FORMATS_WITH_CELLS or (format == "copybook" and line is None):  # binary records

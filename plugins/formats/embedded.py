@@ -4,22 +4,22 @@ from collections.abc import Callable, Mapping
 from functools import lru_cache
 from typing import Any
 
-lazy from esb_plugins.formats.json import JsonCodec, Options
+lazy from esb_plugins.formats.json import JsonCodec
+lazy from esb_plugins.formats.json import Options as JsonOptions
 lazy from esb_plugins.formats.xml.codec import XmlCodec
+lazy from esb_plugins.formats.xml.options import Options as XmlOptions
 
 from esb import Codec, Encoding, MessageError, encode_limited, hook, refuse_misread_numbers
 
 
 @lru_cache(1)
 def _json_codec() -> Codec:
-    return JsonCodec(Options())
+    return JsonCodec(JsonOptions())
 
 
 @lru_cache(100)
 def _xml_codec(encoding: Encoding | None = None, arrays: tuple[str, ...] = ()) -> Codec:
-    from esb_plugins.formats.xml.options import Options
-
-    return XmlCodec(Options(encoding=encoding, arrays=list(arrays), declaration=False, nulls="empty"), {})
+    return XmlCodec(XmlOptions(encoding=encoding, arrays=list(arrays), declaration=False, nulls="empty"), {})
 
 
 def _read(codec: Codec, document: Any, function: str) -> Any:

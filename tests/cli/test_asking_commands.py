@@ -76,7 +76,6 @@ HEAVY = (
     "esb.config.specs",
     "esb.plugin.registry",
     "esb.engine.bus",
-    "esb.public_names",
     "esb_plugins",
     "aiohttp",
 )

@@ -1,8 +1,14 @@
-"""Code imports late in one way: by an import statement in a function, which mypy checks."""
+"""Code imports late in one way: by a `lazy` statement, which mypy checks."""
 
 import ast
+import pkgutil
+from importlib import import_module
 
+import esb_plugins
+import pytest
 from support.source_rules import Source, apply_rule, list_sources
+
+import esb
 
 BY_TEXT = {"import_module", "__import__", "resolve_name", "lazy_peer", "LazyLoader"}
 CATALOGS = {
@@ -42,4 +48,15 @@ def test_the_rule_finds_each_form():
     assert imports_by_text(Source("from importlib import import_module as load\nopen = lambda: load('a').open()"))
     assert imports_by_text(Source("import pkgutil\npkgutil.resolve_name('a:b')"))
     assert imports_by_text(Source("from esb import lazy_peer\nlazy_peer('a:b')"))
-    assert not imports_by_text(Source("def open():\n    from a import b"))
+    assert not imports_by_text(Source("lazy from a import b"))
+
+
+@pytest.mark.filterwarnings("ignore::DeprecationWarning:ldap3.*")
+def test_each_module_can_be_imported_and_has_each_of_its_lazy_names():
+    """A wrong lazy import would fail only at its first use."""
+    packages = [pkgutil.walk_packages(it.__path__, f"{it.__name__}.") for it in (esb, esb_plugins)]
+    names = [found.name for package in packages for found in package if not found.name.endswith("__main__")]
+    assert "esb_plugins.formats.embedded" in names
+    for module in [esb, *map(import_module, names)]:
+        for name in list(vars(module)):
+            getattr(module, name)

@@ -1,4 +1,4 @@
-"""The layers of esb: a module imports its own layer or a lower one, never up, never in a circle, never inside a function.
+"""The layers of esb: a module imports its own layer or a lower one, never up, and never in a circle.
 
 Imports for types count like any other. `docs/concepts/architecture.md` says what each layer holds.
 """
@@ -34,7 +34,6 @@ LAYERS = (
     "admin",
     "cli",
     "features",
-    "public_names",
 )
 """The packages and files directly in `esb/`, from the lowest layer to the highest."""
 LAYER = {name: number for number, names in enumerate(LAYERS) for name in names.split()}
@@ -51,39 +50,13 @@ LIBRARY_OWNERS = {
     "pluggy": ("esb.plugin.", "esb.hooks"),
 }
 
-IMPORTED_LATE = (
-    "esb.features.workers.workers_api",
-    "esb.admin.messages.live_tests",
-    "esb.features.counters.node_owner",
-    "esb.features.cluster.inbox.inboxes",
-    "esb.features.cluster.losses",
-    "esb.features.cluster.rabbitmq.encrypted_frames",
-    "esb.features.cluster.rabbitmq.interfaces",
-    "esb.features.cluster.nodes.membership",
-    "esb.features.cluster.nodes.receipts",
-    "esb.features.cluster.nodes.group_node",
-    "esb.features.cluster.nodes.topic_bridge",
-    "esb.config.contracts.json_checker",
-    "esb.config.contracts.schematron_checker",
-    "esb.config.contracts.xsd_checker",
-    "esb.config.contracts.xsd_files",
-    "esb.network.callers.ldap_groups",
-    "esb.network.callers.ldap_session",
-    "esb.testing.config_tests",
-    "esb.testing.harness",
-    "esb.config.xslt.stylesheet",
-)
-"""They load a large library or many modules, and so are imported when a configuration needs them."""
-
 
 class Import(NamedTuple):
     name: str
     """A module, or a name in it."""
     line: int
-    function: str
-    """The function in which it is imported, or ""."""
     is_at_once: bool
-    """Whether the statement is in no block."""
+    """Whether the statement is neither lazy nor in a block."""
 
 
 def module_name(file: str) -> str:
@@ -92,15 +65,12 @@ def module_name(file: str) -> str:
     return f"esb_{name}" if name.startswith("plugins") else name
 
 
-def find_imports(source: Source) -> Iterator[tuple[str, int, str, bool]]:
-    statements = list(walk_statements(source.tree))
-    functions = [node for node in statements if isinstance(node, (ast.FunctionDef, ast.AsyncFunctionDef))]
-    owners = {inner: function.name for function in functions for inner in walk_statements(function)}
-    for node in statements:
+def find_imports(source: Source) -> Iterator[tuple[str, int, bool]]:
+    for node in walk_statements(source.tree):
         if isinstance(node, ast.Import) or (isinstance(node, ast.ImportFrom) and node.module):
             prefix = f"{node.module}." if isinstance(node, ast.ImportFrom) else ""
             for alias in node.names:
-                yield prefix + alias.name, node.lineno, owners.get(node, ""), node in source.tree.body
+                yield prefix + alias.name, node.lineno, node in source.tree.body and not node.is_lazy
 
 
 @cache
@@ -114,7 +84,7 @@ def imports_of(prefix: str = "") -> dict[str, list[Import]]:
 
 FEATURES = sorted(path.parent.name for path in (ROOT / "esb" / "features").glob("*/__init__.py"))
 JOINING = {"esb.admin", *(f"esb.features.{name}" for name in FEATURES)}
-"""The implementations of hooks. Every command may load them, so they import only types before they are called."""
+"""The implementations of hooks. Every command may load them, so their imports are lazy."""
 
 
 def imported_modules(imports: list[Import], known: set[str]) -> set[str]:
@@ -135,22 +105,8 @@ def upward(module: str, imports: list[Import]) -> list[str]:
     return faults
 
 
-def may_import_late(module: str) -> bool:
-    return module in JOINING or module.startswith("esb.cli") or module.endswith(("command", "commands"))
-
-
 def feature_of(name: str) -> str:
     return name.split(".")[2] if name.startswith("esb.features.") else ""
-
-
-def inside_functions(module: str, imports: list[Import]) -> list[str]:
-    """Every import of esb inside a function. The command line may import late, so that it starts quickly."""
-    return [
-        f"{module}:{line} imports {name} inside {function}"
-        for name, line, function, _ in imports
-        if function
-        if name.split(".")[0] == "esb" and not may_import_late(module) and not name.startswith(IMPORTED_LATE)
-    ]
 
 
 def circle(modules: dict[str, list[Import]]) -> list[str]:
@@ -166,10 +122,6 @@ def circle(modules: dict[str, list[Import]]) -> list[str]:
 
 def test_every_package_has_a_layer():
     assert {name.split(".")[1] for name in imports_of("esb.")} == set(LAYER)
-
-
-def test_no_module_imports_esb_inside_a_function():
-    assert [fault for name, imports in imports_of("esb.").items() for fault in inside_functions(name, imports)] == []
 
 
 def test_no_module_imports_a_higher_layer():
@@ -322,8 +274,7 @@ def test_the_rules_find_what_they_forbid():
 
     imports = read("import esb\nfrom esb.engine.bus import Bus\ndef f():\n    from esb.engine import tasks\n")
     assert len(upward("esb.config.retry", imports)) == 3
-    assert len(inside_functions("esb.config.retry", imports)) == 1
-    assert upward("esb.hooks", read("if TYPE_CHECKING:\n    from esb.engine.bus import Bus"))
+    assert upward("esb.hooks", read("lazy from esb.engine.bus import Bus"))
     assert circle({"a": read("import b"), "b": read("from a import c")}) == ["a", "b", "a"]
     assert find_loggers_by_module(Source("log = logging.getLogger(__name__)")) == [1]
 

@@ -45,6 +45,13 @@ class RecordJson(TypedDict):
     why: ActionText
 
 
+class StoreRecord(RecordJson):
+    """A record as `esb audit` prints it, with the place that it comes from."""
+
+    store: str
+    host: str
+
+
 class StoreRecords(TypedDict):
     """One page of a store's audit log.
 

@@ -1,5 +1,7 @@
 """The share of a feature in the status of a bus."""
 
+# ruff: noqa: UP037 - a class would load the lazy types of fields without quotes
+
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 
 from msgspec import Struct
@@ -46,7 +48,7 @@ class StatusPart(Struct, frozen=True, kw_only=True):
     """Stores that are gone, for the accounting."""
     inboxes: Callable[[ControlBus], Awaitable[Sequence[InboxJson]]] = _no_items
     """Accepted messages that are in no store, for the accounting."""
-    gauges: Callable[[ControlBus, BusStatus], Awaitable[Iterable[Metric]]] = _no_items
+    gauges: "Callable[[ControlBus, BusStatus], Awaitable[Iterable[Metric]]]" = _no_items
     """Further gauges for one scrape of `/metrics`."""
 
 

@@ -31,6 +31,7 @@ lazy from esb.cli.config_files import load_config
 lazy from esb.cli.send import dry_run_spec
 lazy from esb.clock import SystemClock
 lazy from esb.config.model import Config
+lazy from esb.dry_run import explain as explaining
 lazy from esb.dry_run.replan import open_watched_replanner
 lazy from esb.engine.register.naming import bind_offline
 lazy from esb.engine.store.config_changes import read_history
@@ -165,8 +166,6 @@ async def _explain_body(
     at: str | None,
     steps: bool,
 ) -> object:
-    from esb.dry_run.explain import example_message, explain
-
     today = today if at is None else bind_offline(today)
     names = today.names
     async with _open_config_at(today, at) as config:
@@ -174,11 +173,11 @@ async def _explain_body(
         route = names.stored("route", route)
         clock = SystemClock()
         async with open_watched_replanner(config, registry, clock, {route}) as rerun:
-            message = example_message(route, body, headers, clock.now(), name)
+            message = explaining.example_message(route, body, headers, clock.now(), name)
             if steps:
                 redactor = Redactor(config).with_pasted(message.body or b"", config)
                 return await explain_steps(rerun, message, redactor, names)
-            return await explain(rerun, message, names=names)
+            return await explaining.explain(rerun, message, names=names)
 
 
 @asynccontextmanager

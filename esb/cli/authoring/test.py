@@ -1,5 +1,7 @@
 """`esb test`: runs the tests of the configuration, in memory or in the running bus."""
 
+# ruff: noqa: UP037 - a class would load the lazy types of fields without quotes
+
 import asyncio
 import base64
 import logging
@@ -35,7 +37,7 @@ class CoverageJson(TypedDict):
     """The coverage in the output of `esb test --coverage --json`."""
 
     percent: float
-    missing: list[CoverageItem]
+    missing: "list[CoverageItem]"
 
 
 class LiveResult(TypedDict):

@@ -6,7 +6,7 @@ import re
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
 import msgspec
@@ -24,6 +24,8 @@ from esb.config.durable_write import write_whole
 from esb.errors import counted
 from esb.keys import Key, Keys, parse_keys
 from esb.redaction import Secrets
+lazy from esb.admin.monitoring.audit import Records, StoreRecord, Verified, VerifiedStore
+lazy from esb.config.model import Config
 
 _LOG_AUDIT: Final = 13
 _WARNING = 4
@@ -42,15 +44,6 @@ _filter_options = combine_options(
     click.option("--since", help="Only records from this time on, such as 3d or 2026-03-01T02:10:00+01:00."),
     click.option("--until", help="Only records before this time."),
 )
-
-
-if TYPE_CHECKING:
-    from esb.admin.monitoring.audit import RecordJson, Records, Verified, VerifiedStore
-    from esb.config.model import Config
-
-    class StoreRecord(RecordJson):
-        store: str
-        host: str
 
 
 def format_syslog(record: StoreRecord) -> str:

@@ -8,7 +8,7 @@ from esb.config.route_graph import DETACHED_EDGES, RouteGraph
 from esb.config.specs.components import Place, StepSpec
 from esb.config.specs.routes import RouteSpec
 from esb.config.specs.targets import TargetSpec
-from esb.config.ways import AnyStep, links_of, steps_of, with_inner_steps
+from esb.config.ways import NestedStep, links_of, steps_of, with_inner_steps
 from esb.message.part_names import NO_NAMES, Names
 from esb.message.topic_names import TOPIC_PREFIX
 from esb.plugin.remote_steps import ROUTE_PREFIX
@@ -66,7 +66,7 @@ def required_places(
             yield ("target", names.shown("target", name))
 
 
-def protects_fields(step: AnyStep) -> bool:
+def protects_fields[AnyStep: NestedStep](step: AnyStep) -> bool:
     """Whether the step, or one within it, replaces the values of fields: `bad = "note"` never skips it."""
     return any(item.effect.protects for item in with_inner_steps([step]))
 

@@ -3,7 +3,7 @@ send one after the other (SerialStep)."""
 
 import hashlib
 from collections.abc import Callable
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import msgspec
 from msgspec import Struct
@@ -17,7 +17,6 @@ from esb.engine.store.staged.step_requests import RequestTurn
 from esb.message.delivery_marks import planned_values
 from esb.plugin.remote_steps import Answer, Question
 
-State = TypeVar("State", contravariant=True)
 ReplySource = Callable[[Question, PlannedRequest], Answer | None]
 """Returns the reply that a request would get; None when that is not known."""
 _encode = msgspec.msgpack.Encoder().encode
@@ -31,7 +30,7 @@ class UnknownReplies(Struct, frozen=True):
     targets: tuple[str, ...]
 
 
-class StepRequests(Protocol[State]):
+class StepRequests[State](Protocol):
     """Plans the requests of a step and applies their replies. `State` is the stored state of the requests."""
 
     def plan_turn(self, waiting: Resumed, state: State, now: float, /) -> RequestTurn | None:

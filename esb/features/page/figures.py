@@ -1,5 +1,7 @@
 """The figures of routes and targets as the overview and the flow diagram show them. Pure functions."""
 
+# ruff: noqa: UP037 - a class would load the lazy types of fields without quotes
+
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
@@ -55,8 +57,8 @@ class FigureRow(Struct, frozen=True):
 
     name: str
     state: State
-    status: RouteStatus | TargetStatus
-    traffic: RatesJson
+    status: "RouteStatus | TargetStatus"
+    traffic: "RatesJson"
     held: Mapping[str, int]
     now: float
 
@@ -85,11 +87,11 @@ class Overview(Struct, frozen=True):
     the worst state come first. `links` has the traffic of "ROUTE TARGET".
     """
 
-    status: BusStatus
+    status: "BusStatus"
     problems: Sequence[PageProblem]
     routes: Sequence[FigureRow]
     targets: Sequence[FigureRow]
-    links: Mapping[str, NamedRates]
+    links: "Mapping[str, NamedRates]"
     held: Mapping[str, int]
     rates: Rates
 

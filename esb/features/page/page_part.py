@@ -2,6 +2,8 @@
 
 Its folders `templates/` and `static/` are found by their names."""
 
+# ruff: noqa: UP037 - a class would load the lazy types of fields without quotes
+
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import cache
 from typing import Literal, get_args
@@ -42,7 +44,7 @@ class PagePart(Struct, frozen=True, kw_only=True):
 
     pages: Sequence[Page] = ()
     menu: Sequence[MenuEntry] = ()
-    queue_notice: Callable[[PageRequest, str, Sequence[GroupJson]], Awaitable[RenderedSection]] | None = None
+    queue_notice: "Callable[[PageRequest, str, Sequence[GroupJson]], Awaitable[RenderedSection]] | None" = None
     """Shown above the held items of this kind, which have these causes."""
     held_notice: Callable[[PageRequest, str], Awaitable[RenderedSection]] | None = None
     """Shown on the pages of the held message with this id."""
@@ -50,7 +52,7 @@ class PagePart(Struct, frozen=True, kw_only=True):
     """The place that Correct opens for the held item with this id, if its body is not at fault."""
     has_new_result: Callable[[PageRequest, str], Awaitable[bool]] | None = None
     """Whether another try of the held item with this id would send something new."""
-    message_actions: Callable[[PageRequest, MessageDetails], RenderedSection] | None = None
+    message_actions: "Callable[[PageRequest, MessageDetails], RenderedSection] | None" = None
     """Forms on the page of this message."""
     message_causes: Callable[[PageRequest, str], Awaitable[RenderedSection]] | None = None
     """Shown below the outcomes of a message of this route: where to look if they are wrong."""

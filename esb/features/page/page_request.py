@@ -22,8 +22,6 @@ from esb.features.page.posted_form import FormOrigin, PostedForm
 from esb.features.page.rendering import render
 from esb.groups import group_by
 
-"""The type of the response of an endpoint. A test compares it with that of the handler."""
-
 NOTICE_COOKIE: Final = "esb_notice"
 MAX_NOTICES: Final = 200
 MenuGroup = Literal["", "Change", "Bus"]

@@ -1,5 +1,7 @@
 """The problems of a bus for the page, each with its cause, start, affected routes and remedy. Pure functions."""
 
+# ruff: noqa: UP037 - a class would load the lazy types of fields without quotes
+
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
@@ -56,7 +58,7 @@ class PageProblem(Struct, frozen=True, kw_only=True):
     title: str
     reason: str
     since: str | None
-    routes: Sequence[RouteStatus]
+    routes: "Sequence[RouteStatus]"
     command: str
     page: tuple[str, str]
     advice: str = ""

@@ -12,6 +12,7 @@ from esb.hooks import hook
 lazy from esb.engine.slots import Setup, Slots
 lazy from esb.features.tracing.otlp_tracer import Tracer
 lazy from esb.features.tracing.spans import TracedAccept, TracedGrouping, TracingWrapper, trace_stage
+lazy from esb.plugin.extras import install_hint
 
 
 @hook
@@ -20,10 +21,8 @@ def esb_slots(setup: Setup) -> AbstractAsyncContextManager[None] | None:
     if config.bus.tracing is None or setup.is_test:
         return None
     try:
-        from esb.features.tracing.otlp_tracer import open_tracer
+        from esb.features.tracing.otlp_tracer import open_tracer  # noqa: PLC0415
     except ImportError:
-        from esb.plugin.extras import install_hint
-
         logging.getLogger("esb").error("no spans are sent: tracing needs %s", install_hint("otel"))
         return None
     return _fill_slots(setup.slots, open_tracer(setup.running, config.bus.tracing))

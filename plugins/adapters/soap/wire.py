@@ -222,7 +222,7 @@ class Wire:
 
 def _require_xmlsec(option: str) -> None:
     try:
-        import xmlsec  # noqa: F401
+        import xmlsec  # noqa: F401, PLC0415
     except ImportError as error:
         message = f"signatures need the package xmlsec: {error}"
         raise OptionError(option, message, install_hint("soap"), code="E204") from error

@@ -1,12 +1,11 @@
 """Lists the fields of the JSON that a Python type is written as."""
 
-import ast
 import sys
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from datetime import date
 from enum import Enum
 from functools import cache
-from pathlib import Path, PurePath
+from pathlib import PurePath
 from types import NoneType, UnionType
 from typing import (
     Annotated,
@@ -22,7 +21,6 @@ from typing import (
 )
 
 import msgspec
-from support.source_rules import read_source, walk_statements
 
 _WORDS = (
     (NoneType, "null"),
@@ -42,22 +40,15 @@ class Absent:
 
 @cache
 def find_names(module_name: str) -> dict[str, Any]:
-    """The names of a module, with those that it imports late or only for type checks."""
+    """The names of a module, with those that it imports late."""
     module = sys.modules[module_name]
-    names = dict(vars(module))
-    for node in walk_statements(read_source(Path(module.__file__)).tree):
-        match node:
-            case ast.If(ast.Name("TYPE_CHECKING"), statements):
-                exec(ast.unparse(statements), names)
-            case ast.ImportFrom(origin) if origin.startswith("esb.") and node.col_offset:
-                exec(ast.unparse(node), names)
-    return names
+    return {name: getattr(module, name) for name in list(vars(module))}
 
 
 @cache
 def read_hints(owner: Any) -> dict[str, Any]:
-    """The annotations of a class."""
-    return get_type_hints(owner, localns=find_names(owner.__module__), include_extras=True)
+    """The annotations of a class or function."""
+    return get_type_hints(owner, include_extras=True)
 
 
 def list_variants(kind: Any) -> list[Any]:

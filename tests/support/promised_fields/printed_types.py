@@ -175,7 +175,7 @@ class Scope:
 
 
 def _read_result(function: Any) -> Any:
-    return eval(function.__annotations__["return"], find_names(function.__module__))
+    return read_hints(function)["return"]
 
 
 def _list_names(target: ast.expr) -> list[str]:

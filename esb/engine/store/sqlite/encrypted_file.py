@@ -9,11 +9,10 @@ it may be empty. The CRC lets a backup notice damage without the key.
 
 import os
 import zlib
-from collections.abc import Callable, Iterator
+from collections.abc import Buffer, Callable, Iterator
 from io import BufferedReader, RawIOBase
 from typing import Final
 
-lazy from _typeshed import WriteableBuffer
 lazy from cryptography.exceptions import InvalidTag
 lazy from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 lazy from cryptography.hazmat.primitives.hashes import SHA256
@@ -93,7 +92,7 @@ class Decryptor(RawIOBase):
     def readable(self) -> bool:
         return True
 
-    def readinto(self, buffer: WriteableBuffer, /) -> int:
+    def readinto(self, buffer: Buffer, /) -> int:
         if not self._rest and not self._has_ended:
             self._rest = memoryview(self._next_chunk())
         view = memoryview(buffer)
