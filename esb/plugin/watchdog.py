@@ -182,26 +182,6 @@ class Watchdog:
         finally:
             self._finish(call)
 
-    def guard_step[R](self, owner: str, steps: Generator[None, None, R], is_brief: bool) -> R | None:
-        """Advances a generator to its next `yield`, on the event loop and within a time limit.
-
-        The limit is that of `guard_briefly` if `is_brief`, and otherwise that of `guard`. Returns the result of the
-        generator when it has ended, and None before that.
-        """
-        budget = self._budget
-        started = self._begin(owner)
-        try:
-            if is_brief:
-                budget.started = started
-                if not budget.is_awake:
-                    budget.wake()
-            return next(steps)
-        except StopIteration as end:
-            result: R = end.value
-            return result
-        finally:
-            self._finish(steps)
-
     def _begin(self, owner: str) -> float:
         """Starts to time a call on the event loop, and returns the start time, which identifies the call.
 
@@ -408,7 +388,7 @@ class Watchdog:
 
     def _give_up(self, innermost: types.FrameType) -> None:
         """Aborts the slow call on the event loop with GivenUp, if its stack shows that this is safe."""
-        frames = list_frames(innermost, within=_BRIEF_GUARDS)
+        frames = list_frames(innermost, within=Watchdog.guard_briefly.__code__)
         if frames and frames[-1].f_globals is not globals() and can_give_up(frames, self._plugin_packages()):
             self._given_up_start = self._started
             raise GivenUp
@@ -423,10 +403,10 @@ class Watchdog:
         os._exit(70)
 
 
-def list_frames(innermost: types.FrameType | None, within: Collection[types.CodeType]) -> list[types.FrameType]:
-    """Returns the frames of a stack from the innermost one up to, but without, the first function of `within`."""
+def list_frames(innermost: types.FrameType | None, within: types.CodeType) -> list[types.FrameType]:
+    """Returns the frames of a stack from the innermost one up to, but without, the function `within`."""
     stack = (frame for frame, _ in traceback.walk_stack(innermost))
-    return list(takewhile(lambda frame: frame.f_code not in within, stack))
+    return list(takewhile(lambda frame: frame.f_code is not within, stack))
 
 
 def _name_of(code: object) -> str:
@@ -434,6 +414,3 @@ def _name_of(code: object) -> str:
     while isinstance(code, partial):
         code = code.func
     return getattr(code, "__qualname__", type(code).__qualname__)
-
-
-_BRIEF_GUARDS = (Watchdog.guard_briefly.__code__, Watchdog.guard_step.__code__)

@@ -79,7 +79,7 @@ WAYS = (
     Way("streamed", (split_body.SplitBody, "_stream"), is_proof=bool, streams=True),
     Way("streamed from a file", (BodyFile, "pieces"), [*_IN_A_FILE, *_IN_SMALL_PIECES], streams=True),
     Way("whole from a file", (BodyFile, "read"), _IN_A_FILE),
-    Way("in a batch", (plan_runner.PlanRunner, "_plan_stepwise"), is_batch=True),
+    Way("in a batch", (plan_runner.PlanRunner, "plan_all"), is_batch=True),
     Way("in a thread", (plan_runner.PlanRunner, "_run_in_thread"), [(placement, "THREAD_DECODE_BYTES", -1)]),
     Way(
         "parts in batches",

@@ -47,7 +47,7 @@ class Planning(Struct, eq=False):
     renew: Callable[[Planning], None]
     """Gives the running configuration to a message that has waited."""
     result: Plan | BaseException | None = None
-    """The result of stepwise planning; GivenUp if a step took too long for the event loop."""
+    """The result, for a message of a batch."""
     used_s: float = 0.0
     """The processor time that the bus has spent on its steps."""
     adopt: Callable[[], Plan | None] | None = None
@@ -91,22 +91,14 @@ class PlanRunner:
         candidates = self._enter(plannings)
         try:
             await self._offer(plannings, candidates)
-            if not any(planning.adopt for planning in plannings):
-                on_loop = [one for one in plannings if one.planner.placement.begins_on_loop(one.body.size)]
-                if on_loop:
-                    await self._plan_stepwise(on_loop)
             await self._finish_in_order(plannings)
         finally:
             self._leave(candidates)
 
     async def _finish_in_order(self, plannings: Sequence[Planning]) -> None:
-        """Plans one by one the messages of a batch that `_plan_stepwise` has left out or given up, and sets their
-        `result`.
-        """
+        """Plans the messages of a batch one by one, and sets their `result`."""
         pause_at = time.monotonic() + BUDGET_S
         for planning in plannings:
-            if planning.result is not None and not isinstance(planning.result, (NotReady, GivenUp)):
-                continue
             if time.monotonic() > pause_at:
                 await asyncio.sleep(0)
                 pause_at = time.monotonic() + BUDGET_S
@@ -201,8 +193,8 @@ class PlanRunner:
         plan = partial(planning.planner.plan, planning.message, planning.body, "source", planning.may_refuse, once)
         if placement.needs_thread(planning.body.size):
             return await self._run_in_thread(planning, partial(_run_measured, planning, plan, is_second_run=False))
-        is_given_up = type(planning.result) is GivenUp
-        if not is_given_up and placement.begins_on_loop(planning.body.size):
+        is_given_up = False
+        if placement.begins_on_loop(planning.body.size):
             try:
                 return self._run_on_loop(planning, plan)
             except GivenUp:
@@ -251,61 +243,6 @@ class PlanRunner:
                     return await self._context.watchdog.run_in_thread(self._owner, planning.body.size, plan)
             finally:
                 self._journal.leave(slot)
-
-    async def _plan_stepwise(self, plannings: Sequence[Planning]) -> None:
-        """Plans messages so that all pass one step before the next, and sets the `result` of each.
-
-        The time limit, the budget and the journal apply to the message that is in a step. Other tasks run whenever all
-        messages together have used a budget.
-        """
-        watchdog = self._context.watchdog
-        journal = self._journal
-        running = []
-        for planning in plannings:
-            steps = planning.planner.plan_stepwise(
-                planning.message, planning.body, "source", may_refuse=planning.may_refuse, once=planning.incoming.once
-            )
-            running.append((planning, steps))
-        processor_s = 0.0
-        resumed_s = time.thread_time()
-        began = time.monotonic()
-        pause_at = began + BUDGET_S
-        while running:
-            for planning, steps in running:
-                affinity = planning.planner.placement.affinity
-                slot = journal.enter_encoded(planning.journal_entry)
-                token = AFFINITY.set(affinity)
-                try:
-                    planning.result = watchdog.guard_step(self._owner, steps, is_brief=not affinity.is_bound)
-                except (Exception, GivenUp) as error:
-                    planning.result = error
-                finally:
-                    AFFINITY.reset(token)
-                    journal.leave(slot)
-                if watchdog.was_slow:
-                    planning.planner.placement.note_slow(planning.body.size)
-                ended = time.monotonic()
-                planning.used_s += ended - began
-                began = ended
-                if ended > pause_at:
-                    processor_s += time.thread_time() - resumed_s
-                    await asyncio.sleep(0)
-                    resumed_s = time.thread_time()
-                    began = time.monotonic()
-                    pause_at = began + BUDGET_S
-            running = [(planning, steps) for planning, steps in running if planning.result is None]
-        _note_batch_costs(plannings, processor_s + time.thread_time() - resumed_s)
-
-
-def _note_batch_costs(plannings: Sequence[Planning], processor_s: float) -> None:
-    """Divides the processor time of a batch among its messages, by the time on the clock that each has in `used_s`.
-
-    Reading the processor's clock at each step would be a system call, which slows small messages."""
-    elapsed_s = sum([planning.used_s for planning in plannings])
-    share = processor_s / elapsed_s if elapsed_s else 0.0
-    for planning in plannings:
-        planning.used_s *= share
-        planning.planner.placement.note_cost(planning.body.size, planning.used_s)
 
 
 def _run_measured(planning: Planning, plan: Callable[[], Plan], *, is_second_run: bool) -> Plan:

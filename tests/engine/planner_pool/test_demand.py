@@ -8,10 +8,8 @@ from types import SimpleNamespace
 import pytest
 from support.waiting import until
 
-from esb.engine.ingress import plan_runner
 from esb.engine.planner_pool import processes
 from esb.engine.planner_pool.demand import ALONE_IN_A_ROW, RECENT_S, PoolDemand
-from esb.engine.routing.placement import COSTLY_S
 from esb.plugin.sources import Incoming
 from esb.testing.harness import open_harness
 
@@ -125,21 +123,6 @@ async def test_callers_that_wait_for_each_other_are_told_from_one_that_waits_for
         for _ in range(ALONE_IN_A_ROW):
             await bus.send("plain", BODY)
         assert not pool.demand.is_crowded
-
-
-@pytest.mark.parametrize(("processor_s", "is_costly"), [(COSTLY_S, False), (200 * COSTLY_S, True)])
-async def test_a_batch_costs_its_processor_time_however_long_it_takes(monkeypatch, processor_s, is_costly) -> None:
-    """The processor's clock is read only at the beginning and the end of a batch."""
-    wall = itertools.count(step=4 * COSTLY_S)
-    processor = iter([0.0, processor_s])
-    clocks = SimpleNamespace(monotonic=wall.__next__, thread_time=processor.__next__)
-    async with open_harness(CONFIG) as bus:
-        preparer = bus.bus.inbound.acceptor_for_worker("plain", "plain").preparer
-        with monkeypatch.context() as patch:
-            patch.setattr(plan_runner, "time", clocks)
-            patch.setattr(plan_runner, "BUDGET_S", 1000.0)
-            await preparer.prepare_all([Incoming(body=BODY)] * 50, 1.0)
-        assert bus.bus.planners.current("plain").placement.is_worth_pool(len(BODY)) == is_costly
 
 
 @pytest.mark.slow
