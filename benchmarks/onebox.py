@@ -40,7 +40,7 @@ PYTHON = sys.executable
 ESB = str(Path(sys.executable).parent / "esb")
 WORKLOADS = str(HERE / "workloads.py")
 LATENCY_S = 10
-LIBRARIES = "aiohttp.web, aiosqlite, click, msgspec, pluggy, tomli, uvloop"
+LIBRARIES = "aiohttp.web, aiosqlite, click, msgspec, pluggy, tomllib, uvloop"
 
 HTTP_TABLE = """
 esb = 2

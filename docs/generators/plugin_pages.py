@@ -5,6 +5,7 @@ import ast
 import inspect
 import re
 import sys
+import tomllib
 from annotationlib import Format, get_annotations
 from collections.abc import Iterator, Mapping
 from itertools import pairwise
@@ -12,7 +13,6 @@ from pathlib import Path
 from typing import Any, Final
 
 import msgspec
-import tomli
 
 from esb import errors
 from esb.message.built_request import BuiltRequest
@@ -106,7 +106,7 @@ class Tier(msgspec.Struct, frozen=True):
 
 def read_words() -> Words:
     """The content of plugin_words.toml."""
-    return tomli.loads(Path(__file__).with_name("plugin_words.toml").read_text("utf-8"))
+    return tomllib.loads(Path(__file__).with_name("plugin_words.toml").read_text("utf-8"))
 
 
 def _parts(kind: type) -> list[type]:
@@ -227,7 +227,7 @@ def _other_name_row(name: str, words: Words, package: Any) -> str:
 
 def _other_name_lines(words: Words, package: Any) -> Iterator[str]:
     """The public names without a section of their own, in one table for each subject."""
-    subjects = tomli.loads(Path(__file__).with_name("plugin_subjects.toml").read_text("utf-8"))
+    subjects = tomllib.loads(Path(__file__).with_name("plugin_subjects.toml").read_text("utf-8"))
     described = {*(kind.__name__ for kind in (*CLASSES, *DECLARATIONS)), *words["errors"]}
     missing = set(package.__all__).difference(described, *subjects.values())
     if missing:

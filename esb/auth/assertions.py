@@ -134,4 +134,4 @@ def _algorithm_field(key: RSAKey | ECKey) -> dict[str, str]:
 
 
 def _thumbprint_field(digest: bytes) -> dict[str, str]:
-    return {"x5t" if len(digest) == 20 else "x5t#S256": urlsafe_b64encode(digest).rstrip(b"=").decode()}
+    return {"x5t" if len(digest) == 20 else "x5t#S256": urlsafe_b64encode(digest, padded=False).decode()}

@@ -33,7 +33,7 @@ class Consent:
         """The address that the user opens. Fields in the query of `authorize` stay. `fill` puts secrets into a text."""
         request = self._spec.token_request
         page, _, query = (request.authorize or "").partition("?")
-        challenge = urlsafe_b64encode(hashlib.sha256(self._verifier.encode()).digest()).rstrip(b"=").decode()
+        challenge = urlsafe_b64encode(hashlib.sha256(self._verifier.encode()).digest(), padded=False).decode()
         fields = {name: fill(text) for name, text in request.api_fields.items()}
         if self._spec.scope:
             fields["scope"] = self._spec.scope

@@ -331,7 +331,7 @@ def is_in(item: Any, container: Any, meter: Meter) -> bool:
     raise TypeMismatch("in", item, container)
 
 
-ABSENT: Final = object()
+ABSENT: Final = sentinel("ABSENT")
 
 
 def find(container: Mapping[Any, Any], key: Any) -> Any:

@@ -36,7 +36,7 @@ class Credentials(Struct, frozen=True, kw_only=True):
         if scheme.lower() != "basic":
             return None
         try:
-            raw = b64decode(f"{value.strip().rstrip('=')}==")
+            raw = b64decode(value.strip(), padded=False)
         except ValueError:
             return None
         try:

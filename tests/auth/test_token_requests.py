@@ -30,7 +30,7 @@ def form_of(seen):
 
 
 def base64url(digest):
-    return urlsafe_b64encode(digest).rstrip(b"=").decode()
+    return urlsafe_b64encode(digest, padded=False).decode()
 
 
 @asynccontextmanager

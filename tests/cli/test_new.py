@@ -1,9 +1,9 @@
 """`esb new` appends a route that works at once, or writes nothing."""
 
+import tomllib
 from pathlib import Path
 
 import pytest
-import tomli
 from click.testing import CliRunner, Result
 from support.paths import ROOT
 
@@ -51,7 +51,7 @@ def test_the_rows_of_a_csv_file_need_no_id(file: Path) -> None:
 def test_a_second_route_gets_another_name_and_the_template_is_written_once(file: Path) -> None:
     typed("esb new csv-to-http --target erp")
     assert typed("esb new csv-to-http --target erp --with folder=drop").stdout == "routes.toml: route csv-to-http-2\n"
-    assert tomli.loads(file.read_text())["route"]["csv-to-http-2"]["with"] == {"target": "erp", "folder": "drop"}
+    assert tomllib.loads(file.read_text())["route"]["csv-to-http-2"]["with"] == {"target": "erp", "folder": "drop"}
 
 
 def test_the_name_of_an_existing_route_is_refused(file: Path) -> None:
@@ -119,7 +119,7 @@ def test_an_operation_of_an_openapi_document_is_served_or_called_with_its_contra
     assert (made.exit_code, made.stdout) == (0, "routes.toml: route create-order\n")
     assert typed("esb new route --openapi shop.yaml --operation createOrder").exit_code == 0
     assert typed("esb new route --openapi shop.yaml --operation getOrder").exit_code == 0
-    config = tomli.loads(file.read_text())
+    config = tomllib.loads(file.read_text())
     contract = "shop.openapi.yaml#/components/schemas/Order"
     assert config["route"]["create-order"]["from"] == {"http": "POST /plants/{plantid}/orders"}
     assert config["route"]["create-order"]["do"] == [{"read": "json"}, {"check": contract}]

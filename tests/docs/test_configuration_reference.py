@@ -2,11 +2,11 @@
 
 import inspect
 import re
+import tomllib
 from pathlib import Path
 
 import click
 import pytest
-import tomli
 from generators import commands as reference
 from generators.keys import BLOCK, SECTIONS, describe_keys, fill_pages, format_default
 from msgspec.structs import replace
@@ -291,7 +291,7 @@ def test_a_part_is_described_once_on_the_page_that_has_its_keys(part: str, pages
 
 @pytest.mark.parametrize("value", ['"', "\r\n", "\\", ["AR", "CE"], [401]])
 def test_a_default_is_shown_as_toml_that_gives_this_value(value: object) -> None:
-    assert tomli.loads(f"key = {format_default(value).strip('`')}") == {"key": value}
+    assert tomllib.loads(f"key = {format_default(value).strip('`')}") == {"key": value}
 
 
 def test_the_page_of_the_commands_is_fresh() -> None:
@@ -507,7 +507,7 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.mark.soak(ci_step=7)
 def test_an_example_of_the_page_is_accepted(section: str, key: str, example: str, folder: Path) -> None:
     text = shown(section, key, example)
-    tomli.loads(text)
+    tomllib.loads(text)
     assert example in text
     (folder / "routes.toml").write_text(text)
     _, problems = load_with_problems(folder / "routes.toml", replace(REGISTRY, authenticators={"badge": print}), {})

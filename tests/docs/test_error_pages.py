@@ -3,10 +3,10 @@ as wrong and as right is."""
 
 import asyncio
 import re
+import tomllib
 from pathlib import Path
 
 import pytest
-import tomli
 from msgspec.structs import replace
 from support.config_schema import fits
 from support.paths import ROOT
@@ -89,7 +89,7 @@ def output(found: list[Problem], code: str, text: str, shown: str) -> list[str]:
     """The problems as `esb check` prints them, with the lines counted from the first one that the page shows."""
     above = text[: text.index(shown)].count("\n")
     unanswered = [replace(item, severity="error") if item.is_blocking else item for item in found]
-    findings = [with_waiver_offer(item, tomli.loads(text)) if item.waive_if else item for item in unanswered]
+    findings = [with_waiver_offer(item, tomllib.loads(text)) if item.waive_if else item for item in unanswered]
     lines = [
         replace(item, file="routes.toml", line=None if item.line is None else max(1, item.line - above))
         for item in findings
@@ -142,8 +142,8 @@ SHAPES = [
 
 def parsed(text: str) -> bool:
     try:
-        tomli.loads(text)
-    except tomli.TOMLDecodeError:
+        tomllib.loads(text)
+    except tomllib.TOMLDecodeError:
         return False
     return True
 

@@ -12,7 +12,7 @@ from esb.expressions.case_list import Cases
 from esb.expressions.checks.unreachable_cases import EarlierCases, is_never_true
 
 ENVIRONMENT = Environment()
-NOTHING = object()
+NOTHING = sentinel("NOTHING")
 VALUES = (NOTHING, 9, 10, 11, 10.5, "a", "b", True)
 SCOPES = [
     {"body": {key: value for key, value in (("x", x), ("y", y)) if value is not NOTHING}}

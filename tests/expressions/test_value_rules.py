@@ -22,7 +22,7 @@ from esb.message.values.typed_values import DeclaredText
 from esb.message.values.value_order import is_limit_of_letters
 
 BERLIN = ZoneInfo("Europe/Berlin")
-ABSENT = object()
+ABSENT = sentinel("ABSENT")
 HUNDREDS = [
     100,
     Decimal("100.0"),

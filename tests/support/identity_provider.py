@@ -171,8 +171,8 @@ class IdentityProvider:
         if fields.get("grant_type") != "authorization_code" or fields.get("code") not in self._codes:
             return 400, {"error": "invalid_grant"}
         asked, person = self._codes.pop(fields["code"])
-        challenge = urlsafe_b64encode(hashlib.sha256(fields.get("code_verifier", "").encode()).digest())
-        if (challenge.decode().rstrip("="), fields.get("redirect_uri")) != (
+        challenge = urlsafe_b64encode(hashlib.sha256(fields.get("code_verifier", "").encode()).digest(), padded=False)
+        if (challenge.decode(), fields.get("redirect_uri")) != (
             asked["code_challenge"],
             asked["redirect_uri"],
         ):

@@ -12,7 +12,7 @@ import msgspec
 import xlsxwriter
 
 ZONE = "Europe/Berlin"
-ABSENT = object()
+ABSENT = sentinel("ABSENT")
 READS = {
     "json": '{ read = "json" }',
     "yaml": '{ read = "yaml" }',

@@ -1,12 +1,11 @@
 """Adds copies of each `[[test]]` that expect something slightly different. A comparison that has become weaker passes
 such a copy."""
 
+import tomllib
 from collections.abc import Iterator, Mapping
 from decimal import Decimal
 from pathlib import Path
 from typing import Any
-
-import tomli
 
 from esb.config.toml.writer import format_value
 
@@ -16,7 +15,7 @@ def add_wrong_tests(folder: Path) -> None:
     written = (file for file in folder.glob("tests/*.toml") if not file.name.endswith("-faults.toml"))
     for file in (*folder.glob("routes.toml"), *written):
         text = file.read_text()
-        for test in tomli.loads(text, parse_float=Decimal).get("test", ()):
+        for test in tomllib.loads(text, parse_float=Decimal).get("test", ()):
             for change, expect in _list_changes(test.get("expect", {})):
                 wrong = {**test, "name": f"{test['name']} ({change})", "expect": expect}
                 text += "\n[[test]]\n" + "".join(f"{key} = {format_value(value)}\n" for key, value in wrong.items())

@@ -32,7 +32,7 @@ class Bound(Struct, frozen=True):
         return str(self.value).zfill(self.padded_to)
 
 
-NO_VALUE: Final = object()
+NO_VALUE: Final = sentinel("NO_VALUE")
 """The value of a field that has none. It lies in no range."""
 OrderKeys = Callable[[Any, Bound, str], Sequence[Any]]
 """Takes a value, a limit and the name of the column. Returns the first two in a form that Python orders, or raises

@@ -1,4 +1,4 @@
-"""Finds the line and column of each key and value of a TOML text. The text must be valid: tomli has parsed it
+"""Finds the line and column of each key and value of a TOML text. The text must be valid: tomllib has parsed it
 before."""
 
 import re

@@ -2,10 +2,9 @@
 
 import codecs
 import re
+import tomllib
 from decimal import Decimal
 from typing import Any, Final
-
-import tomli
 
 from esb.config.toml.positions import Positions
 from esb.errors import ConfigError, Problem
@@ -51,8 +50,8 @@ def parse(text: str, file: str) -> dict[str, Any]:
     """The values of a file, with fractions as Decimal. Raises ConfigError with one problem at its line and column: the
     parser stops at the first error."""
     try:
-        return tomli.loads(text, parse_float=Decimal)
-    except tomli.TOMLDecodeError as error:
+        return tomllib.loads(text, parse_float=Decimal)
+    except tomllib.TOMLDecodeError as error:
         raise ConfigError(SyntaxProblem(text, file, error).problem()) from None
     except RecursionError:
         raise ConfigError(Problem("E101", "nested too deeply", file=file, line=1, column=1)) from None
@@ -83,7 +82,7 @@ def line_and_column(text: str, offset: int) -> tuple[int, int]:
 class SyntaxProblem:
     """Turns a syntax error of the TOML parser into a problem with its line, its column and a hint."""
 
-    def __init__(self, text: str, file: str, error: tomli.TOMLDecodeError) -> None:
+    def __init__(self, text: str, file: str, error: tomllib.TOMLDecodeError) -> None:
         self._text = text
         self._file = file
         self._message = error.msg[0].lower() + error.msg[1:]

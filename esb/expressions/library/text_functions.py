@@ -211,8 +211,7 @@ def decode_base64(value: Any) -> bytes:
     letters = value
     if "\n" in value or "\r" in value:  # a space elsewhere can be a + that was lost in a form
         letters = "".join(line.strip(" \t") for line in value.replace("\r", "\n").split("\n"))
-    letters = letters.rstrip("=")
     try:
-        return base64.b64decode(letters + "=" * (-len(letters) % 4), validate=True)
+        return base64.b64decode(letters.rstrip("="), validate=True, padded=False)
     except binascii.Error, ValueError:
         raise UnreadableValue(value, "is no Base64") from None

@@ -14,7 +14,7 @@ from esb.redaction import one_line, shown
 
 MAX_LINES: Final = 6
 """Changes that are listed for two bodies; a last line counts the others."""
-_ABSENT: Final = object()
+_ABSENT: Final = sentinel("_ABSENT")
 _QUOTING: Final = re.compile(r"^[\w-]+:")
 
 TreeReader = Callable[[bytes, str], Any]

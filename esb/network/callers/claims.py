@@ -145,7 +145,7 @@ def check_binding(caller: Caller, credentials: Credentials) -> None:
     """Raises Unauthorized for a token that is bound to a key (`cnf`), unless that is the client's certificate (RFC
     8705). A stolen one would otherwise work here, although its provider has promised the opposite."""
     if binding := caller.claims.get("cnf"):
-        thumbprint = urlsafe_b64encode(hashlib.sha256(credentials.certificate).digest()).rstrip(b"=").decode()
+        thumbprint = urlsafe_b64encode(hashlib.sha256(credentials.certificate).digest(), padded=False).decode()
         if not credentials.certificate or not isinstance(binding, dict) or binding.get("x5t#S256") != thumbprint:
             raise Unauthorized("the token is bound to a key or certificate that this request does not prove")
 

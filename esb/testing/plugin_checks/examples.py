@@ -1,12 +1,12 @@
 """Makes a whole configuration of a component's example, which may be as short as the component itself."""
 
 import re
+import tomllib
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final
 
 import msgspec
-import tomli
 import tomlkit
 
 from esb.config.file_paths import FORMAT_VERSION, optional_environment
@@ -90,8 +90,8 @@ def _parse(kind: str, example: str) -> dict[str, Any]:
         steps = example if example.startswith("[") else f"[{example}]"
         example = f"from = {example}" if kind == "source" else f"do = {steps}"
     try:
-        return tomli.loads(example)
-    except tomli.TOMLDecodeError as error:
+        return tomllib.loads(example)
+    except tomllib.TOMLDecodeError as error:
         raise ConfigError(f"the example is not TOML: {error}") from error
 
 

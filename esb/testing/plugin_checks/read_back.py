@@ -2,9 +2,9 @@
 
 import re
 import secrets
+import tomllib
 from typing import Any, Final
 
-import tomli
 import tomlkit
 from msgspec.structs import fields, replace
 
@@ -82,7 +82,7 @@ def _reader(trial: ComponentTrial, source: Component[Any]) -> ComponentTrial:
     """
     target = Example(trial.component)
     names = _option_names(source)
-    own = tomli.loads(trial.request.server).get(READ_BACK, {})
+    own = tomllib.loads(trial.request.server).get(READ_BACK, {})
     if own is False:
         raise NotTried(f"{READ_BACK} is false")
     has_files_or_rows = trial.component.overwrites and "pass_headers" not in _option_names(trial.component)

@@ -1,12 +1,12 @@
 """A recording on disk: a folder with `recording.toml` and one file for each body."""
 
 import re
+import tomllib
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, Literal
 
 import msgspec
-import tomli
 import tomlkit
 from msgspec import Struct
 
@@ -104,7 +104,7 @@ def read_recording(folder: Path) -> Recording:
         return (folder / name).read_bytes() if name else b""
 
     try:
-        index = msgspec.convert(tomli.loads((folder / INDEX).read_text("utf-8-sig")), _Index)
+        index = msgspec.convert(tomllib.loads((folder / INDEX).read_text("utf-8-sig")), _Index)
         messages = [
             Recorded(**{**msgspec.structs.asdict(entry), "body": load(entry.body), "answer": load(entry.answer)})
             for entry in index.message

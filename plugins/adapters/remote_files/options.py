@@ -230,7 +230,7 @@ def pinned_fingerprints(options: SftpOptions) -> frozenset[str]:
             found.add(fingerprint[0])
         elif key := _PUBLIC_KEY.search(text):
             digest = hashlib.sha256(base64.b64decode(key[0])).digest()
-            found.add("SHA256:" + base64.b64encode(digest).decode().rstrip("="))
+            found.add("SHA256:" + base64.b64encode(digest, padded=False).decode())
         else:
             raise OptionError("host_key", "host_key is neither a SHA256 fingerprint nor a public key", hint)
     return frozenset(found)

@@ -19,7 +19,7 @@ from esb_plugins.formats.edi.separators import Segment, component_at, occurrence
 from esb import ExpressionError, MissingField, shown
 
 _NUMBER: Final = r"[+-]?([0-9]+[.,]?[0-9]*|[.,][0-9]+)(E-?[0-9]{1,2})?"
-_NO_DEFAULT: Final = object()
+_NO_DEFAULT: Final = sentinel("_NO_DEFAULT")
 _Selectors = tuple[Selector, ...]
 _HEAD_FIELDS: Final = {
     **dict.fromkeys(("ISA", "UNB"), "body.interchange.sender"),

@@ -1,10 +1,10 @@
 """Reads the layout of a fixed-width file: names and widths of its fields, from a TOML file beside the configuration."""
 
+import tomllib
 from pathlib import Path
 from typing import Any, Literal
 
 import msgspec
-import tomli
 from msgspec import Struct
 
 from esb import OptionError
@@ -60,9 +60,9 @@ def read_layout(path: Path) -> dict[str, Record]:
     The name is "" when the file has only [[field]].
     """
     try:
-        given = tomli.loads(path.read_text("utf-8-sig"))
+        given = tomllib.loads(path.read_text("utf-8-sig"))
         file = msgspec.convert(given, _File)
-    except (tomli.TOMLDecodeError, UnicodeError, msgspec.ValidationError) as error:
+    except (tomllib.TOMLDecodeError, UnicodeError, msgspec.ValidationError) as error:
         raise _layout_error(path, str(error).replace("Object", "A section or { ... }")) from error
     if bool(file.field) == bool(file.record):
         raise _layout_error(path, "it must have either [[field]] or [record.NAME]")

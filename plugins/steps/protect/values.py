@@ -64,7 +64,7 @@ def decrypt(keys: Keys, value: Any) -> Any:
     if (key := keys.find(key_id)) is None:
         raise MessageError(f"needs the key {key_id}, which the secret does not have", code="M681")
     try:
-        sealed = urlsafe_b64decode(text + "==")
+        sealed = urlsafe_b64decode(text, padded=False)
         if _base64(sealed) != text:
             raise InvalidTag
         size = NONCE_BYTES if kind == "enc" else 0
@@ -95,4 +95,4 @@ def _typed(value: Any) -> bytes:
 
 
 def _base64(data: bytes) -> str:
-    return urlsafe_b64encode(data).decode().rstrip("=")
+    return urlsafe_b64encode(data, padded=False).decode()

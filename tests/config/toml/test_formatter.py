@@ -1,11 +1,11 @@
 """`esb fmt`: the layout changes, and nothing else."""
 
 import re
+import tomllib
 from decimal import Decimal
 from pathlib import Path
 
 import pytest
-import tomli
 from click.testing import CliRunner
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
@@ -118,7 +118,7 @@ def words(text: str) -> str:
 def kept(text: str) -> None:
     """The values, every word of code and comments in its order, and the layout itself the second time."""
     made = format_toml(text, "x")
-    assert repr(tomli.loads(made, parse_float=Decimal)) == repr(tomli.loads(text, parse_float=Decimal))
+    assert repr(tomllib.loads(made, parse_float=Decimal)) == repr(tomllib.loads(text, parse_float=Decimal))
     assert words(made) == words(text)
     assert format_toml(made, "x") == made
 

@@ -1,7 +1,8 @@
 """Where keys and values stand in a TOML text."""
 
+import tomllib
+
 import pytest
-import tomli
 
 from esb.config.toml.positions import Positions
 
@@ -74,7 +75,7 @@ STRINGS = {
 
 @pytest.mark.parametrize("text", STRINGS.values(), ids=STRINGS.keys())
 def test_an_offset_into_a_text_is_the_place_of_that_very_character(text: str) -> None:
-    value = tomli.loads(text)["s"]
+    value = tomllib.loads(text)["s"]
     spots = Positions(text)
     lines = text.split("\n")
     for offset, letter in enumerate(value):

@@ -1,11 +1,11 @@
 """The TOML test corpus: invalid files are refused, and every value of a valid file has its right position."""
 
+import tomllib
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
-import tomli
 from support.small_configs import find_problems, registry
 
 from esb.config.toml.positions import KeyPath as Spot
@@ -42,7 +42,7 @@ def test_no_valid_file_makes_the_loader_fail(corpora: Path) -> None:
 def test_the_paths_of_every_valid_file_are_those_that_tomli_reads(corpora: Path) -> None:
     for file in cases(corpora, "valid"):
         text = file.read_bytes().decode("utf-8-sig")
-        assert set(Positions(text).paths) == set(paths(tomli.loads(text))), file
+        assert set(Positions(text).paths) == set(paths(tomllib.loads(text))), file
 
 
 @pytest.mark.slow
@@ -51,7 +51,7 @@ def test_every_text_of_every_valid_file_is_placed_character_by_character(corpora
         text = file.read_bytes().decode("utf-8-sig")
         spots = Positions(text)
         starts = [0, *(index + 1 for index, letter in enumerate(text) if letter == "\n")]
-        for path, value in texts(tomli.loads(text)):
+        for path, value in texts(tomllib.loads(text)):
             for offset, letter in enumerate(value):
                 place = spots.position_in_text(path, offset)
                 assert place is not None

@@ -45,7 +45,7 @@ from esb.plugin.watchdog import Watchdog
 REGISTRY = load_plugins()
 SEEDS = range(6)
 HEAD = f'esb = 2\n[bus]\ntime_zone = "{ZONE}"\n[defaults]\nowner = "team@example.org"\n'
-REFUSED = object()
+REFUSED = sentinel("REFUSED")
 
 
 def message_of(data, route="r"):

@@ -66,7 +66,7 @@ async def refusal(check: Check, token: str) -> str:
 
 
 def encoded(value: Any) -> str:
-    return urlsafe_b64encode(json.dumps(value).encode()).decode().rstrip("=")
+    return urlsafe_b64encode(json.dumps(value).encode(), padded=False).decode()
 
 
 async def test_a_valid_token_gives_the_caller_its_scopes_and_claims(check: Check, provider: IdentityProvider) -> None:

@@ -3,6 +3,7 @@
 One bus runs through all rounds, as in operation. Reloads open and close the adapter."""
 
 import asyncio
+import tomllib
 from base64 import b64encode
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
@@ -10,7 +11,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import tomli
 import tomlkit
 from support.adapter_sites import FETCHING, LISTENING, READING, REGISTRY, WITHOUT_PARTNER, WRITING, Site, soon
 from support.failing_partners import PAGE, Fault
@@ -58,7 +58,7 @@ class Rounds:
         self._text = site.bus.config.file.read_text()
 
     async def close_while_broken(self) -> None:
-        await reload(self._site.bus, tomli.loads(self._text))
+        await reload(self._site.bus, tomllib.loads(self._text))
         await self._pass_message()
         async with self._broken():
             await self.close()
@@ -69,7 +69,7 @@ class Rounds:
         await self._pass_message()
 
     async def close(self) -> None:
-        document = tomli.loads(self._text)
+        document = tomllib.loads(self._text)
         memory = {"memory": str(self._site.script.folder)}
         if self._is_source:
             document["route"]["orders"]["from"] = memory

@@ -22,7 +22,7 @@ VARIANTS: Final[dict[str, tuple[str, dict[str, Any]]]] = {
     "avro registry": ("avro", {"framing": "registry", "schema": "maps/registry/7.avsc"}),
     "protobuf registry": ("protobuf", {"framing": "registry", "schema": "maps/registry/7.proto"}),
 }
-REFUSED: Final = object()
+REFUSED: Final = sentinel("REFUSED")
 
 
 class Trial:

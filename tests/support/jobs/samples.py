@@ -1,10 +1,10 @@
 """The files of a job's page, and changed copies of its samples."""
 
+import tomllib
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-import tomli
 from support.documents import blocks
 from support.paths import ROOT
 
@@ -15,13 +15,13 @@ PAGE_NAMES = sorted(page.stem for page in FOLDER.glob("*.md") if page.stem != "R
 class Page:
     def __init__(self, name: str) -> None:
         self.files = {block.file: block.text for block in blocks(FOLDER / f"{name}.md") if block.file}
-        self.config: dict[str, Any] = tomli.loads(self.files["routes.toml"])
+        self.config: dict[str, Any] = tomllib.loads(self.files["routes.toml"])
 
     def source(self, route: str) -> dict[str, Any]:
         return self.config["route"][route]["from"]
 
     def tests(self) -> list[dict[str, Any]]:
-        files = (tomli.loads(text) for name, text in self.files.items() if name.endswith(".toml"))
+        files = (tomllib.loads(text) for name, text in self.files.items() if name.endswith(".toml"))
         return [test for file in files for test in file.get("test", ())]
 
 

@@ -714,7 +714,7 @@ async def test_source_and_target_log_in_with_a_token_of_oauth2(kafka: Kafka, tmp
     async def issue(request: web.BaseRequest) -> web.Response:
         parts = ({"alg": "none"}, {"sub": "esb", "iat": int(time.time()), "exp": int(time.time()) + 600})
         token = "".join(
-            base64.urlsafe_b64encode(json.dumps(part).encode()).decode().rstrip("=") + "." for part in parts
+            base64.urlsafe_b64encode(json.dumps(part).encode(), padded=False).decode() + "." for part in parts
         )
         return web.json_response({"access_token": token, "token_type": "Bearer", "expires_in": 600})
 

@@ -15,7 +15,7 @@ from esb import MessageError, TreePath
 from esb.testing.harness import open_harness
 
 RULES = esb_codecs()[0].tree
-REMOVE = object()
+REMOVE = sentinel("REMOVE")
 ORDER = (
     "BGM+220+A1+9'NAD+BY+1::9'RFF+VA:X'CTA+OC'COM+a:TE*b:EM'NAD+SU+2'CUX+2:EUR'"
     "LIN+1++A:EN'QTY+21:5'LIN+2++B:EN'QTY+21:7'UNS+S'CNT+1:12'CNT+2:2'"
