@@ -8,6 +8,7 @@ from email import message_from_bytes
 from email.mime.application import MIMEApplication
 from email.mime.multipart import MIMEMultipart
 from functools import partial
+from itertools import batched
 from typing import Any
 
 import aiosmtplib
@@ -77,8 +78,8 @@ def bare_fetch(server: Dovecot, user: str, store: Callable[[list[Incoming]], obj
         client.create("done")
         client.select("INBOX")
         uids = client.uid("SEARCH", "UNDELETED")[1][0].decode().split()
-        for begin in range(0, len(uids), BATCH):
-            some = ",".join(uids[begin : begin + BATCH])
+        for batch in batched(uids, BATCH, strict=False):
+            some = ",".join(batch)
             answer = client.uid("FETCH", some, "(BODY.PEEK[])")[1]
             store([message for item in answer if isinstance(item, tuple) for message in attachments(item[1])])
             client.uid("MOVE", some, "done")

@@ -8,6 +8,7 @@ import tempfile
 import threading
 import time
 from contextlib import closing
+from itertools import batched
 from pathlib import Path
 from typing import Any
 
@@ -72,9 +73,8 @@ async def send(url: str, count: int) -> float:
     from support.plugin_context import FakeServices, make_context, options_of
 
     async def worker(numbers: range) -> None:
-        for at in range(0, len(numbers), WINDOW // 4):
+        for group in batched(numbers, WINDOW // 4, strict=False):
             results: dict[int, object] = {}
-            group = numbers[at : at + WINDOW // 4]
             deliveries = {n: Delivery(id=f"d{n}", message_id="m", route="r", target="t", content=BODY) for n in group}
             await target.deliver_pipelined(deliveries, results)
             assert not any(isinstance(result, Exception) for result in results.values())

@@ -3,6 +3,7 @@
 import json
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
+from itertools import batched
 from typing import Any, Literal
 
 from conversions import CSV_TO_JSON, JSON_TO_XML, XML_TO_JSON, Conversion, read_document, split_id
@@ -137,7 +138,7 @@ def files(job: Job, numbers: Iterable[int]) -> list[bytes]:
     rows = list(map(job.given, numbers))
     if job is FILE_TO_SQL:
         return [f"{','.join(SALE_COLUMNS)}\n".encode() + b"".join(rows)]
-    return [b"id,country,qty,price\n" + b"".join(rows[at : at + ROWS]) for at in range(0, len(rows), ROWS)]
+    return [b"id,country,qty,price\n" + b"".join(batch) for batch in batched(rows, ROWS, strict=False)]
 
 
 def patient(number: int) -> int:

@@ -5,6 +5,7 @@ import asyncio
 import itertools
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
+from itertools import batched
 
 from esb_plugins.adapters.amqp.client import Client, Login, publish_frame
 from esb_plugins.adapters.amqp.properties import HeaderPattern, Properties, encode_short_string
@@ -33,8 +34,8 @@ class Queues:
         """Returns when all are confirmed."""
         method = publish_frame(encode_short_string("exchange", ""), encode_short_string("queue", name))
         header = HeaderPattern(Properties(content_type="application/xml", delivery_mode=2))
-        for at in range(0, len(bodies), AT_ONCE):
-            named = [(body, f"{name}-{next(self._numbers)}") for body in bodies[at : at + AT_ONCE]]
+        for batch in batched(bodies, AT_ONCE, strict=False):
+            named = [(body, f"{name}-{next(self._numbers)}") for body in batch]
             confirms = self._client.publish([(method, header.encode(len(body), id, 0), body, id) for body, id in named])
             await confirms.complete
             if failure := next(filter(None, confirms.outcomes.values()), None):

@@ -383,7 +383,7 @@ def _compare(
         with open_reader(store, seconds=READ_TIMEOUT_S) as reader:
             numbers = [row for row, route in rows if route in routes]
             numbers += reader.query(read_successors, comparison.successor_routes & {*routes}, min(rows)[0], last)
-            for page in batched(numbers, PAGE_MESSAGES):
+            for page in batched(numbers, PAGE_MESSAGES, strict=False):
                 stored = reader.query(messages_with_answers, page, file)
                 found = [row for row in stored if row.made == "source" or is_successor(row)]
                 changed |= comparison.add(found, reader.query(_find_duplicates, page))

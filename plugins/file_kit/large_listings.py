@@ -3,6 +3,7 @@
 import asyncio
 import heapq
 from collections.abc import Callable, Sequence
+from itertools import batched
 from typing import Any, Final
 
 MAX_ENTRIES_AT_ONCE: Final = 200
@@ -28,6 +29,5 @@ def sort_in_parts[T](items: Sequence[T], key: Callable[[T], Any]) -> list[T]:
 
     The result is that of `sorted`, which would keep the interpreter lock until its end, also in a thread.
     """
-    starts = range(0, len(items), _MAX_SORTED_AT_ONCE)
-    parts = [sorted(items[start : start + _MAX_SORTED_AT_ONCE], key=key) for start in starts]
+    parts = [sorted(part, key=key) for part in batched(items, _MAX_SORTED_AT_ONCE, strict=False)]
     return list(heapq.merge(*parts, key=key))

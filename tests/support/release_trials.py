@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import batched
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -72,8 +73,7 @@ def compare(old: Release, new: Release, all_series: Iterable[Series]) -> Iterato
     """A route that the old release does not load has no result to keep."""
     with ThreadPoolExecutor(2) as pool:
         for series in all_series:
-            for start in range(0, len(series.trials), TRIALS_OF_A_BUS):
-                trials = series.trials[start : start + TRIALS_OF_A_BUS]
+            for trials in batched(series.trials, TRIALS_OF_A_BUS, strict=False):
                 results = pool.map(partial(run_trials, series=series, trials=trials), (old, new))
                 for trial, before, after in zip(trials, *results, strict=True):
                     yield from _list_differences(trial.title, before, after)

@@ -3,6 +3,7 @@
 import re
 import shlex
 from collections.abc import Iterable, Mapping, Sequence
+from itertools import batched
 from typing import Any, Final
 
 from esb.errors import counted
@@ -129,8 +130,8 @@ def batch_ids(ids: Iterable[str]) -> list[list[str]]:
     """Divides the distinct message IDs of these messages and deliveries into batches that each fit into one request for
     names.
     """
-    uids = list(dict.fromkeys(item[:36] for item in ids))
-    return [uids[start : start + MAX_NAMED_IDS] for start in range(0, len(uids), MAX_NAMED_IDS)]
+    uids = dict.fromkeys(item[:36] for item in ids)
+    return [list(batch) for batch in batched(uids, MAX_NAMED_IDS, strict=False)]
 
 
 def next_list_command(request: Mapping[str, Any], ids: Sequence[str]) -> str:

@@ -246,7 +246,7 @@ def read_split_rows(whole: FamilyMember) -> Iterator[OpenMessage]:
     """The rows of a split message that are still stored and readable. Blocks."""
     with open_reader(whole.store, seconds=600.0) as reader:
         rows = reader.query(lambda db: [row for (row,) in db.execute(_PARTS, (whole.message.row,))])
-        for batch in batched(rows, 50):
+        for batch in batched(rows, 50, strict=False):
             for part in filter(has_body, reader.query(stored_messages, batch, partial(body_file_of, whole.store))):
                 with suppress(BodyDamaged):
                     yield from divide_part(part, read_body(part)) or [part]
@@ -256,7 +256,7 @@ def read_split_members(whole: FamilyMember) -> Iterator[FamilyMember]:
     """The rows of a split message that are still stored and readable, each with its deliveries. Blocks."""
     with open_reader(whole.store, seconds=600.0) as reader:
         rows = reader.query(lambda db: [row for (row,) in db.execute(_PARTS, (whole.message.row,))])
-        for batch in batched(rows, 50):
+        for batch in batched(rows, 50, strict=False):
             for family in reader.query(_read_batch, batch):
                 with suppress(BodyDamaged):
                     yield from divide_head(family)

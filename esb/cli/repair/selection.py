@@ -91,7 +91,7 @@ def read_dead_letters(
     is a reason, shows hidden values."""
     request = {"kind": kind, "body": "1" if whole else None, "unmask": unmask, **selection_fields(**which)}
     ids = request.pop("ids")
-    batches = batched(ids, _IDS_PER_REQUEST) if ids else [None]
+    batches = batched(ids, _IDS_PER_REQUEST, strict=False) if ids else [None]
     for some_ids in batches:
         after: str | None = None
         while True:

@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import batched
 from math import ceil, inf
 from pathlib import Path
 from typing import Protocol
@@ -302,9 +303,8 @@ class StoreMaintenance:
         """Merges old accounting entries, and deletes old configurations and actions. An action stays at least as long
         as any journey."""
         accounts = await self._readers.read(old_records.read_accounts)
-        size = old_records.CHUNK_ACCOUNTS
-        for at in range(0, len(accounts), size):
-            await self._write(partial(old_records.merge_accounting, accounts=accounts[at : at + size]))
+        for batch in batched(accounts, old_records.CHUNK_ACCOUNTS, strict=False):
+            await self._write(partial(old_records.merge_accounting, accounts=batch))
         if names := await self._readers.query(config_changes.find_outdated, seconds=PRUNE_TIME_S):
             await self._write(partial(config_changes.delete_configs, names=names))
         age_s = max([old_records.HISTORY_S, *(max(keep.journey, keep.dead or 0.0) for keep in keeps.values())])

@@ -206,7 +206,7 @@ class AlertWatcher:
             changed.append(item)
         await _store(self._bus, changed)
         with suppress(Disconnected):
-            for shared in batched(changed, MAX_SHARED):
+            for shared in batched(changed, MAX_SHARED, strict=False):
                 await self._bus.cluster.membership.broadcast(_MESSAGE_KIND, msgspec.json.encode(shared))
 
     async def _send_due(self, channel: str, config: Config) -> None:

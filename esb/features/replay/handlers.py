@@ -204,7 +204,7 @@ async def preview_replay(control: ControlBus, request: PreviewRequest) -> Replay
     guard = NewerValues(control.config)
     outdated = list[Outdated]()
     async with open_planning(control, request) as planning:
-        for some in batched(items[:MAX_TRIED], BATCH_ITEMS):
+        for some in batched(items[:MAX_TRIED], BATCH_ITEMS, strict=False):
             batch = await try_items(control, planning, some)
             shown += [await describe_trial(control, item, redactor, request) for item in batch[: limit - len(shown)]]
             outdated += await control.query(read_outdated, control.config, (), batch, guard)

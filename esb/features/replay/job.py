@@ -275,7 +275,7 @@ class Resending(ReplayJob):
 
     async def _list_going(self, items: Sequence[Selected]) -> list[Selected]:
         going = []
-        for batch in batched(items, BATCH_ITEMS):
+        for batch in batched(items, BATCH_ITEMS, strict=False):
             await self._check_running()
             trials = await try_items(self._control, self._planning, batch)
             checked = await self._control.query(self._repeats.check, trials)

@@ -324,7 +324,7 @@ async def _try_stores(
                 repeats = reader.query(RepeatFilter, running, request, items)
                 first = len(trials)
                 unsent: set[int] = set()
-                for batch in batched(items, BATCH_SIZE):
+                for batch in batched(items, BATCH_SIZE, strict=False):
                     stored = reader.query(read_stored, batch, config)
                     found = await asyncio.to_thread(planning.try_all, stored, replanner, running)
                     checked = reader.query(repeats.check, found)
@@ -408,7 +408,7 @@ def _update(
         counts = {verdict: n for verdict, n in found["counts"].items() if verdict in ("changes", "same")}
         found = {**found, "counts": counts, "others": [], "has_more": False}
     else:
-        count = sum(_replan(file, batch, options) for batch in batched(ready, BATCH_SIZE))
+        count = sum(_replan(file, batch, options) for batch in batched(ready, BATCH_SIZE, strict=False))
     had: int = max(len(ready) - count, 0)
     had += sum(
         item.cause in (Cause.EDITED, *UNPAIRED) or (item.is_unclear and item.verdict != "same") for item in trials

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequen
 from contextlib import suppress
 from datetime import tzinfo
 from functools import partial
-from itertools import product
+from itertools import batched, product
 from typing import Any
 
 from esb.admin.access.redactor import Received, masking_redactor
@@ -57,8 +57,8 @@ async def examine_held[T](
     after = _AFTER_DELIVERIES if only_messages else (0, 0)
     for kind, selection in product(KINDS, selections):
         letters = await control.query(read_dead_letters, kind, selection, limit=limit, after=after)
-        for start in range(0, len(letters), BATCH_ITEMS):
-            rows = [Selected(item.row, item.kind == "message") for item in letters[start : start + BATCH_ITEMS]]
+        for batch in batched(letters, BATCH_ITEMS, strict=False):
+            rows = [Selected(item.row, item.kind == "message") for item in batch]
             items = await control.query(read_stored, rows)
             results: list[T] = await asyncio.to_thread(list, map(examine, items))
             for item, found in zip(items, results, strict=True):

@@ -6,6 +6,7 @@ import re
 from collections import OrderedDict
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
+from itertools import batched
 from typing import Any, Final
 
 from esb_plugins.adapters.aws.batches import MAX_ENTRIES
@@ -203,7 +204,7 @@ class Leases:
                 if str(place) not in done
             ]
 
-        answers = await _all(request(leases[at : at + MAX_ENTRIES]) for at in range(0, len(leases), MAX_ENTRIES))
+        answers = await _all(request(batch) for batch in batched(leases, MAX_ENTRIES, strict=False))
         return [failure for answer in answers for failure in answer]
 
 

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
-from itertools import groupby, takewhile
+from itertools import batched, groupby, takewhile
 from pathlib import Path
 from typing import Any
 
@@ -409,8 +409,7 @@ class Handover:
 
 def split_batches(items: Sequence[Any]) -> Iterator[Sequence[Any]]:
     """Splits items into batches of one commit each."""
-    for start in range(0, len(items), MAX_BATCH_FILES):
-        yield items[start : start + MAX_BATCH_FILES]
+    return batched(items, MAX_BATCH_FILES, strict=False)
 
 
 def _member_item(path: Path, archive: Incoming, member: Member, number: int, folder: Path) -> FileItem:

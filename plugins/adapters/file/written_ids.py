@@ -6,6 +6,7 @@ import sqlite3
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
+from itertools import batched
 from pathlib import Path
 
 MEMORY_S = 90 * 86400
@@ -13,6 +14,7 @@ MEMORY_S = 90 * 86400
 CLOCK_SKEW_S = 60
 """Seconds by which the clock of the file system may be behind."""
 _MAX_PARAMETERS = 999
+"""One statement takes many ids, because the thread waits for the interpreter's lock after each statement."""
 _SCHEMA = """CREATE TABLE IF NOT EXISTS written (id BLOB PRIMARY KEY, at INTEGER NOT NULL) WITHOUT ROWID;
 CREATE INDEX IF NOT EXISTS written_at ON written (at);"""
 
@@ -33,7 +35,7 @@ class WrittenIds:
         """Saves the ids of deliveries that were written up to this time, and deletes old ones."""
         self.close()
         with self._open() as db:
-            for digests in _in_chunks(sorted(map(_digest, ids))):
+            for digests in batched(sorted(map(_digest, ids)), _MAX_PARAMETERS, strict=False):
                 values = ", ".join([f"(?, {int(at)})"] * len(digests))
                 db.execute(f"INSERT OR REPLACE INTO written VALUES {values}", digests)
             db.execute("DELETE FROM written WHERE at < ?", (at - MEMORY_S,))
@@ -55,7 +57,7 @@ class WrittenIds:
         ids_by_digest = {_digest(delivery_id): delivery_id for delivery_id in created}
         rows = []
         with self._open() as db:
-            for digests in _in_chunks(list(ids_by_digest)):
+            for digests in batched(ids_by_digest, _MAX_PARAMETERS, strict=False):
                 marks = ", ".join("?" * len(digests))
                 rows += db.execute(f"SELECT id, at FROM written WHERE id IN ({marks})", digests).fetchall()
         return {
@@ -89,13 +91,6 @@ class WrittenIds:
         self._close_db = weakref.finalize(self, db.close)
         db.executescript(_SCHEMA)
         return db
-
-
-def _in_chunks(digests: list[bytes]) -> Iterator[list[bytes]]:
-    """Splits digests into chunks that each fit into one statement.
-
-    One statement takes many ids, because the thread waits for the interpreter's lock after each statement."""
-    return (digests[start : start + _MAX_PARAMETERS] for start in range(0, len(digests), _MAX_PARAMETERS))
 
 
 def _digest(delivery_id: str) -> bytes:

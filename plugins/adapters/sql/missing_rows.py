@@ -3,6 +3,7 @@ no savepoints, because a deferred constraint refuses only the commit."""
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from itertools import batched
 from typing import Final
 
 from esb_plugins.adapters.sql.database import Database, UnclearError, bad_value
@@ -34,9 +35,9 @@ class MissingRows(Struct, frozen=True):
         `missing`, the SQL text after FROM.
         """
         left = len(bodies)
-        for at in range(0, len(bodies), TRANSACTION_ROWS):
+        for batch in batched(bodies, TRANSACTION_ROWS, strict=False):
             keys: list[BoundRow] = []
-            for body in bodies[at : at + TRANSACTION_ROWS]:
+            for body in batch:
                 with suppress(Rejected):  # `delete` refuses this row too
                     keys += holder.bind([self.json.decode(body).tree], ())
             await holder.write(keys)
@@ -62,7 +63,7 @@ class MissingRows(Struct, frozen=True):
     async def _try_all(self, bodies: Sequence[bytes], size: int) -> list[bytes]:
         """Deletes the rows in transactions of `size`, and a refused batch row by row. Returns the refused rows."""
         refused: list[bytes] = []
-        for some in (bodies[at : at + size] for at in range(0, len(bodies), size)):
+        for some in batched(bodies, size, strict=False):
             await self.database.begin()
             try:
                 await self.delete([self.json.decode(body).tree for body in some])

@@ -3,7 +3,7 @@
 MariaDB's own upsert is not used: it would change a row that has another key, if any unique column agrees."""
 
 from collections.abc import Sequence
-from itertools import chain, groupby
+from itertools import batched, chain, groupby
 from operator import itemgetter
 from typing import Final
 
@@ -58,8 +58,7 @@ class Upsert:
         After Rejected the caller must undo the rows. Only `write_singly` decides that a row is bad.
         """
         size = min(MAX_SET_ROWS, MAX_PARAMETERS // len(self._key_places))
-        for begin in range(0, len(rows), size):
-            part = rows[begin : begin + size]
+        for part in batched(rows, size, strict=False):
             await (self._write_set(part) if len(part) >= MIN_SET_ROWS else self.write_singly(part))
 
     async def _write_set(self, rows: Sequence[Values]) -> None:

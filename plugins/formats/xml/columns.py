@@ -5,6 +5,7 @@ A column has the values of one key. Its name and its types are checked once for 
 
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
+from itertools import batched
 from typing import Any, Final
 
 from esb_plugins.formats.xml.layouts import Layouts
@@ -37,8 +38,7 @@ class ColumnWriter(Struct, frozen=True):
 
     def write(self, key: str, objects: Sequence[Any], separator: str, depth: int) -> Iterator[str]:
         """Yields the element of each object, behind its separator."""
-        for start in range(0, len(objects), _MAX_ROWS):
-            rows = objects[start : start + _MAX_ROWS]
+        for rows in batched(objects, _MAX_ROWS, strict=False):
             pieces = self._field_pieces(key, rows, separator, depth)
             columns = [[piece] * len(rows) if isinstance(piece, str) else piece for piece in _join_strings(pieces)]
             yield from map("".join, zip(*columns, strict=True))

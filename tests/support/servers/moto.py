@@ -10,6 +10,7 @@ import subprocess
 import uuid
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from functools import cache
+from itertools import batched
 from pathlib import Path
 from typing import Any
 
@@ -79,11 +80,11 @@ class Moto(AwsServer, frozen=True):
     async def send(self, queue: str, *bodies: str, **fields: Any) -> None:
         """`fields` are those of each entry, such as MessageGroupId."""
         async with self.client("sqs") as sqs:
-            for start in range(0, len(bodies), 10):
+            for batch in batched(bodies, 10, strict=False):
                 entries = [
                     {"Id": str(number), "MessageBody": body, **fields}
                     | ({"MessageDeduplicationId": uuid.uuid4().hex} if queue.endswith(".fifo") else {})
-                    for number, body in enumerate(bodies[start : start + 10])
+                    for number, body in enumerate(batch)
                 ]
                 assert not (await sqs.send_message_batch(QueueUrl=self.url(queue), Entries=entries)).get("Failed")
 

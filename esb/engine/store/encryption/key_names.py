@@ -6,6 +6,7 @@ them. These tables are too large to convert at the start, so a transaction conve
 
 import sqlite3
 from collections.abc import Mapping, Sequence
+from itertools import batched
 from typing import Any, Final
 
 from esb.engine.store.encryption.columns import SEALED
@@ -93,8 +94,8 @@ def _rename(db: SealingConnection, table: str, changes: Sequence[tuple[str, str,
     anew too, because a row may move to a place that the conversion has passed.
     """
     resealed = "".join(f", {column} = {column}" for column in SEALED[table])
-    for at in range(0, len(changes), MAX_STATEMENT_ROWS):
-        size, values = padded_values(list(zip(*changes[at : at + MAX_STATEMENT_ROWS], strict=True)))
+    for batch in batched(changes, MAX_STATEMENT_ROWS, strict=False):
+        size, values = padded_values(list(zip(*batch, strict=True)))
         found = f"SELECT column1, column2, column3, column4 FROM {values_clause(4, size)} CROSS JOIN {table}"
         db.executemany(
             f"UPDATE {table} SET scope = ?3, key = ?4{resealed} WHERE scope = ?1 AND key = ?2",

@@ -6,6 +6,7 @@ from a busy event loop.
 
 import sqlite3
 from collections.abc import Sequence
+from itertools import batched
 from typing import Any, Final
 
 import msgspec
@@ -123,7 +124,7 @@ def begin(db: sqlite3.Connection) -> None:
     for name, conditions in CONVERTED_AT_START.items():
         table = Table(db, name)
         keys = sorted({key for condition in conditions for key in table.read(table.key, f"WHERE {condition}")})
-        for at in range(0, len(keys), CHUNK_ROWS):
-            size, values = padded_values(list(zip(*keys[at : at + CHUNK_ROWS], strict=True)))
+        for batch in batched(keys, CHUNK_ROWS, strict=False):
+            size, values = padded_values(list(zip(*batch, strict=True)))
             listed = f"SELECT * FROM {values_clause(len(table.key), size)} LIMIT ?"
-            table.convert(f"WHERE ({', '.join(table.key)}) IN ({listed})", [*values, len(keys[at : at + CHUNK_ROWS])])
+            table.convert(f"WHERE ({', '.join(table.key)}) IN ({listed})", [*values, len(batch)])

@@ -10,6 +10,7 @@ import sqlite3
 import sys
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from functools import cached_property, partial
+from itertools import batched
 from typing import Any, Final, NamedTuple
 
 from esb.config.route_graph import RouteGraph
@@ -267,8 +268,8 @@ class IndexPruning:
         """
         for find, delete in ((self._find_needless, _delete), (partial(_find_surplus, space=space), _blur)):
             rows = await query(find)
-            for at in range(0, len(rows), PAGE_ROWS):
-                await write(partial(delete, condition=f"id IN {_ROWS}", rows=rows[at : at + PAGE_ROWS]))
+            for page in batched(rows, PAGE_ROWS, strict=False):
+                await write(partial(delete, condition=f"id IN {_ROWS}", rows=page))
 
     def _find_needless(self, db: sqlite3.Connection) -> list[int]:
         rows = []

@@ -8,7 +8,7 @@ import re
 import sqlite3
 from collections.abc import Sequence
 from functools import lru_cache
-from itertools import compress
+from itertools import batched, compress
 from operator import or_
 from typing import Any
 
@@ -40,8 +40,7 @@ class BulkInsert:
 
     def insert(self, db: sqlite3.Connection, rows: Sequence[tuple[Any, ...]]) -> None:
         """Inserts all rows, in order."""
-        for at in range(0, len(rows), MAX_STATEMENT_ROWS):
-            some = rows[at : at + MAX_STATEMENT_ROWS]
+        for some in batched(rows, MAX_STATEMENT_ROWS, strict=False):
             if len(some) == 1:
                 db.execute(self._single, some[0])
             elif len(some) == 2:  # the two bodies of one message: finding their shape costs more than it saves

@@ -192,7 +192,7 @@ class DepositLedger:
 
         That version saved no tickets (proofs of storage). Raises Busy if a node does not answer.
         """
-        for uids in batched(list(waiting), MAX_OPEN_QUESTIONS):
+        for uids in batched(list(waiting), MAX_OPEN_QUESTIONS, strict=False):
             found = await asyncio.gather(*(self._make_up_ticket(uid, waiting[uid]) for uid in uids))
             await self._settle(list(filter(None, found)))
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from decimal import Decimal
+from itertools import batched
 from typing import Any, Final, NoReturn
 
 from esb_plugins.adapters.http.connection import Response
@@ -244,8 +245,8 @@ async def accept_all(accept: Accept, messages: Sequence[Incoming], context: Cont
     """Submits the messages of a page, and returns when all are on disk or finally refused.
 
     The last one carries the checkpoint, so it is submitted after the others."""
-    for begin in range(0, len(messages) - 1, MAX_BATCH_ITEMS):
-        waiting: Sequence[Incoming] = messages[begin : min(begin + MAX_BATCH_ITEMS, len(messages) - 1)]
+    for batch in batched(messages[:-1], MAX_BATCH_ITEMS, strict=False):
+        waiting: Sequence[Incoming] = batch
         while waiting:
             outcomes = await accept.many(waiting)
             waiting = _sort_out(waiting, outcomes, context)

@@ -9,7 +9,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Seque
 from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from decimal import Decimal
-from itertools import chain
+from itertools import batched, chain
 from types import NoneType, SimpleNamespace
 from typing import Any, Final
 
@@ -310,8 +310,7 @@ class Mariadb:
         ending = f" RETURNING {self.dialect.names(returned)}" if returned else ""
         size = max(MAX_PARAMETERS // len(columns), 1)
         found: list[Values] = []
-        for begin in range(0, len(rows), size):
-            part = rows[begin : begin + size]
+        for part in batched(rows, size, strict=False):
             further = f", ({parameters(len(columns))})" * (len(part) - 1)
             found += await self._run_joined(self.dialect.insert(table, columns) + further + ending, part)
         return found

@@ -2,6 +2,7 @@
 
 import sqlite3
 from collections.abc import Sequence
+from itertools import batched
 from typing import Any, Final
 
 from esb.engine.store.encryption.key_names import SOURCE_ID_SCOPE, stored_name
@@ -97,8 +98,7 @@ def find_known_keys(transaction: Transaction, keys: Sequence[ScopedKey]) -> set[
     Most are new, and need no query of their own.
     """
     known: set[ScopedKey] = set()
-    for start in range(0, len(keys), MAX_STATEMENT_ROWS):
-        chunk = keys[start : start + MAX_STATEMENT_ROWS]
+    for chunk in batched(keys, MAX_STATEMENT_ROWS, strict=False):
         columns = list(zip(*chunk, strict=True))
         size, values = padded_values(columns)
         query = _KNOWN_KEYS.format(values_clause(2, size))
