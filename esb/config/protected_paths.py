@@ -34,10 +34,10 @@ def find_protected_paths(config: Config) -> dict[str, frozenset[str]]:
 
 
 def _with_copies(paths: Iterable[str], copies: Sequence[tuple[str, str]]) -> Iterable[str]:
-    origins = group_pairs(copies)
-    readable = shortest_paths(paths, lambda path: origins.get(path, ()))
+    copied_from = group_pairs(copies)
+    readable = shortest_paths(paths, lambda path: copied_from.get(path, ()))
     # A copy within the body either has the token, or goes to the target as it is.
-    outside = group_pairs((origin, path) for path, origin in copies if not path.startswith("body"))
+    outside = group_pairs((copied, path) for path, copied in copies if not path.startswith("body"))
     return shortest_paths(readable, lambda path: outside.get(path, ()))
 
 

@@ -13,7 +13,7 @@ from esb.config.route_graph import RouteGraph
 from esb.config.specs.routes import RouteSpec
 from esb.dry_run.replayed_requests import RecordedReplies, SideOutput, output_of, replay_requests
 from esb.engine.routing.component_services import BusServices
-from esb.engine.routing.guesses.guess_places import MadeGuess, add_origin
+from esb.engine.routing.guesses.guess_places import MadeGuess, add_maker
 from esb.engine.routing.plan_context import DecisionLog, PlanListener, decode_decisions
 from esb.engine.routing.plan_registry import compile_planners
 from esb.engine.routing.planner import Planner
@@ -48,7 +48,7 @@ class ReplanResult(Struct, frozen=True):
     then. `guesses` has each guess that the message has needed once, also the differences between the formats.
 
     Only a plan for a comparison has `outputs`, `keys` (those of idempotency), the key of the `group` that it joins,
-    the origin (`made`) and the `headers` of its message, and called routes in `inner`."""
+    the kind (`made`) and the `headers` of its message, and called routes in `inner`."""
 
     route: str
     state: str
@@ -157,7 +157,7 @@ class Replanner:
         guesses: dict[object, MadeGuess] = {}
 
         def keep(guess: Guess) -> None:
-            made = add_origin(guess)
+            made = add_maker(guess)
             guesses.setdefault((made.key, made.guess.place), made)
 
         with noting_missed_rows() as missed, noting_guesses(keep):

@@ -98,18 +98,18 @@ async def switch_config(
     moved: Mapping[str, str] = {},
     *,
     is_from_files: bool = True,
-    origin: str = "",
+    rollback_to: str = "",
     commit: Callable[[], Awaitable[None]] | None = None,
 ) -> asyncio.Task[None]:
     """Replaces the configuration. Raises ConfigError with all problems, or StoreError; then nothing has changed.
     `moved` says where the deliveries of removed targets go; without it they are parked. `PreparedChange` explains
     `is_from_files`. `commit` is awaited as the last step that can fail; it records that this configuration runs.
-    `origin` is the hash of the configuration that a rollback goes to.
+    `rollback_to` is the hash of the configuration that a rollback goes to.
 
     Returns a task that ends when changed and removed targets have finished their deliveries.
     """
     async with bus.change_lock:
-        register = await bus.inbound.register.match(config, origin)
+        register = await bus.inbound.register.match(config, rollback_to)
         config = with_numbers(with_names(config, register), register)
         with building_config():
             ready = await build_config(bus, config, registry, moved, is_from_files=is_from_files)
@@ -117,7 +117,7 @@ async def switch_config(
         left_behind = await bus.review.count(bus.config, config, moved)
         await bus.pauses.reload()
         async with bus.pauses.undoing_on_failure():
-            await bus.review.pause_rereading(register, bus.config, config, registry, trusts_stores=bool(origin))
+            await bus.review.pause_rereading(register, bus.config, config, registry, trusts_stores=bool(rollback_to))
             await bus.subscriptions.save_position()
             await bus.inbound.register.save(register)
             _check_accepting(bus)

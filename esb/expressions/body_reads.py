@@ -29,7 +29,7 @@ ANY_KEY: Final = "\0"
 """Stands for every name in a path."""
 
 
-class BodyOrigin(NamedTuple):
+class BodyReference(NamedTuple):
     """The field of the body that a value comes from. The value is the field at `path`, or holds that field under the
     keys `within`.
     """
@@ -38,13 +38,13 @@ class BodyOrigin(NamedTuple):
     within: Keys = ()
 
 
-Value = frozenset[BodyOrigin]
+Value = frozenset[BodyReference]
 """The fields that a value may be. A computed value has none."""
 Variables = Mapping[str, Value]
 COMPUTED: Final[Value] = frozenset()
-BODY: Final[Variables] = {"body": frozenset({BodyOrigin(())})}
+BODY: Final[Variables] = {"body": frozenset({BodyReference(())})}
 
-_MAX_ORIGINS: Final = 32
+_MAX_REFERENCES: Final = 32
 """A value that may be more fields is not followed: each computed index doubles their number."""
 _GUARDS: Final = ("has", "default", "optional", "presence")
 _PASS_ALL: Final = frozenset({"dyn", "optional.of", "optional.ofNonZeroValue", "value", "orValue", "or", "+", "zip"})
@@ -93,28 +93,28 @@ class ReadCollector:
 
     def use_value(self, value: Value) -> None:
         """Notes that a value is used as a whole."""
-        self._add("value", [origin.path for origin in value])
+        self._add("value", [reference.path for reference in value])
 
     def items(self, node: Any, variables: Variables) -> Value:
-        """Records the reads of an expression that gives the list of a loop, and returns the origins of its items."""
+        """Records the reads of an expression that gives the list of a loop, and returns the references of its items."""
         value = self.follow(node, variables)
         match node:
             case Macro(name="default", operand=Index(index=Selector(choice=None))):
                 return value  # `has` of a path with a selector
-        self._add("list", [origin.path for origin in value if not origin.within])
+        self._add("list", [reference.path for reference in value if not reference.within])
         return value
 
     def field(self, owner: Value, name: str) -> Value:
-        """Records that the field `name` of `owner` is read, and returns the origins of that field."""
-        paths = [(*origin.path, name) for origin in owner if not origin.within]
+        """Records that the field `name` of `owner` is read, and returns the references of that field."""
+        paths = [(*reference.path, name) for reference in owner if not reference.within]
         self._add("name", paths)
-        held = (BodyOrigin(path, within[1:]) for path, within in owner if within[:1] in ((name,), (ANY_KEY,)))
-        return frozenset((*map(BodyOrigin, paths), *held))
+        held = (BodyReference(path, within[1:]) for path, within in owner if within[:1] in ((name,), (ANY_KEY,)))
+        return frozenset((*map(BodyReference, paths), *held))
 
     def follow(self, node: Any, variables: Variables) -> Value:
         """Returns the fields that the value of an expression may be. The caller decides how they are used."""
         value = self._follow(node, variables)
-        if len(value) <= _MAX_ORIGINS:
+        if len(value) <= _MAX_REFERENCES:
             return value
         self.use_value(value)
         return COMPUTED
@@ -124,7 +124,7 @@ class ReadCollector:
             case Name(name=name):
                 value = variables.get(name, COMPUTED)
                 is_asked_for = self._is_guarded and node.named
-                self._add("name", [origin.path for origin in value if is_asked_for and not origin.within])
+                self._add("name", [reference.path for reference in value if is_asked_for and not reference.within])
                 return value
             case Select(field=name) | Index(index=Constant(value=str(name))):
                 with self._guarded(node.optional):
@@ -171,7 +171,7 @@ class ReadCollector:
         return held_under(name, self.follow(value, variables))
 
     def _selected(self, operand: Any, selector: Selector, variables: Variables) -> Value:
-        """Records the reads of a path with a selector, and returns the origins of its items. The selector also reads
+        """Records the reads of a path with a selector, and returns the references of its items. The selector also reads
         the field that it compares, which an item may lack.
         """
         choice = selector.choice
@@ -183,7 +183,7 @@ class ReadCollector:
         return items
 
     def _item(self, node: Index, variables: Variables) -> Value:
-        """Returns the origins of `operand[index]` with a computed index, which may be a position or any key."""
+        """Returns the references of `operand[index]` with a computed index, which may be a position or any key."""
         self.use(node.index, variables)
         with self._guarded(node.optional):
             owner = self.follow(node.operand, variables)
@@ -222,10 +222,10 @@ class ReadCollector:
         value = self.follow(subject, variables)
         self.use_value(value)
         if len(value) == 1 and isinstance(subject, (Select, Index, Name)):
-            origin = min(value)
-            if not origin.within:
+            reference = min(value)
+            if not reference.within:
                 constants = (node for node in (literal, *children(literal)) if isinstance(node, Constant))
-                self.comparisons += [Comparison(origin.path, node.value, self.place) for node in constants]
+                self.comparisons += [Comparison(reference.path, node.value, self.place) for node in constants]
         return self._computed([literal], variables)
 
     def _without(self, owner: Value, names: Sequence[Any], variables: Variables) -> Value:
@@ -248,7 +248,7 @@ class ReadCollector:
         return self._loop(node, variables) if node.variables else self._computed(children(node), variables)
 
     def _loop(self, node: Macro, variables: Variables) -> Value:
-        """Records the reads of a loop macro, and returns the origins of its result. The last of two variables is an
+        """Records the reads of a loop macro, and returns the references of its result. The last of two variables is an
         item of a list, or a value of a map.
         """
         items = self.items(node.operand, variables)
@@ -265,8 +265,10 @@ class ReadCollector:
 
 def held_under(key: str, value: Value) -> Value:
     """Returns which fields of the body the map `{key: value}` contains, given those that `value` comes from."""
-    return frozenset(BodyOrigin(path, (key, *within)) for path, within in value)
+    return frozenset(BodyReference(path, (key, *within)) for path, within in value)
 
 
 def _any_field(owner: Value) -> Value:
-    return frozenset(BodyOrigin(path, within[1:]) if within else BodyOrigin((*path, ANY_KEY)) for path, within in owner)
+    return frozenset(
+        BodyReference(path, within[1:]) if within else BodyReference((*path, ANY_KEY)) for path, within in owner
+    )

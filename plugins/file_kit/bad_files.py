@@ -21,7 +21,7 @@ _TITLE: Final = "has rejected a file"
 class BadFiles:
     """Keeps a problem in the status of a source for each rejected file, until the file has left `bad`.
 
-    A file is known by its `path` in `bad`, and by the `origin` at which its sender had put it.
+    A file is known by its `path` in `bad`, and by the path `dropped_at` at which its sender had put it.
     """
 
     def __init__(self, context: Context) -> None:
@@ -30,7 +30,7 @@ class BadFiles:
         self._uncorrected: dict[str, set[str]] = {}
         self._is_loaded = False
 
-    async def add(self, origin: str, path: str) -> None:
+    async def add(self, dropped_at: str, path: str) -> None:
         """Reports a rejected file as a problem. Raises StoreError.
 
         Call it before the file moves, so that a crash cannot hide the file.
@@ -38,24 +38,24 @@ class BadFiles:
         reason = (
             f"{display_name(path)}; the reason is in the file beside it. Correct the rejected file, or take it away"
         )
-        await self._problems.report(json.dumps([origin, path]), "degraded", _TITLE, reason)
-        self._remember(origin, path)
+        await self._problems.report(json.dumps([dropped_at, path]), "degraded", _TITLE, reason)
+        self._remember(dropped_at, path)
 
-    async def note_accepted(self, origin: str) -> None:
-        """Marks the rejected files from `origin` as corrected, because a later file of that name was accepted.
+    async def note_accepted(self, dropped_at: str) -> None:
+        """Marks the rejected files from `dropped_at` as corrected, because a later file of that name was accepted.
 
         The later file may have other data, so the problem stays as information. Raises StoreError.
 
         Call it when the file is first stored. By the time a waiting file moves, a newer one may have been rejected.
         """
         await self._load()
-        for path in list(self._uncorrected.get(origin, ())):
-            await self._note_corrected(origin, path)
+        for path in list(self._uncorrected.get(dropped_at, ())):
+            await self._note_corrected(dropped_at, path)
 
-    async def _note_corrected(self, origin: str, path: str) -> None:
+    async def _note_corrected(self, dropped_at: str, path: str) -> None:
         reason = f"{display_name(path)} is still there, but a later file of its name was accepted"
-        await self._problems.report(json.dumps([origin, path]), "up", _TITLE, reason)
-        self._uncorrected[origin].discard(path)
+        await self._problems.report(json.dumps([dropped_at, path]), "up", _TITLE, reason)
+        self._uncorrected[dropped_at].discard(path)
 
     async def recheck(
         self,
@@ -64,23 +64,27 @@ class BadFiles:
     ) -> None:
         """Clears the status entries of the rejected files that have left the folder `bad`, and notes corrected files.
 
-        `is_corrected` gets origin and path, and finds a correction that another worker or node has accepted.
+        `is_corrected` gets both paths, and finds a correction that another worker or node has accepted.
         """
         with suppress(StoreError):  # the status names a store that fails, and the next poll tries again
             await self._load()
             present = 0
-            for origin, path in list(self._files):
+            for dropped_at, path in list(self._files):
                 if await exists(path):
-                    self._files[origin, path] = self._files.pop((origin, path))
-                    if is_corrected and path in self._uncorrected.get(origin, ()) and await is_corrected(origin, path):
-                        await self._note_corrected(origin, path)
+                    self._files[dropped_at, path] = self._files.pop((dropped_at, path))
+                    if (
+                        is_corrected
+                        and path in self._uncorrected.get(dropped_at, ())
+                        and await is_corrected(dropped_at, path)
+                    ):
+                        await self._note_corrected(dropped_at, path)
                     present += 1
                     if present == MAX_CHECKS:
                         return
                 else:
-                    await self._problems.end(json.dumps([origin, path]))
-                    del self._files[origin, path]
-                    self._uncorrected.get(origin, set()).discard(path)
+                    await self._problems.end(json.dumps([dropped_at, path]))
+                    del self._files[dropped_at, path]
+                    self._uncorrected.get(dropped_at, set()).discard(path)
 
     async def _load(self) -> None:
         """Reads the rejected files of earlier runs from the stored problems, once."""
@@ -90,6 +94,6 @@ class BadFiles:
                     self._remember(*json.loads(key))
             self._is_loaded = True
 
-    def _remember(self, origin: str, path: str) -> None:
-        self._files[origin, path] = None
-        self._uncorrected.setdefault(origin, set()).add(path)
+    def _remember(self, dropped_at: str, path: str) -> None:
+        self._files[dropped_at, path] = None
+        self._uncorrected.setdefault(dropped_at, set()).add(path)

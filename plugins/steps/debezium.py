@@ -129,8 +129,14 @@ class Debezium:
         if wants_row:
             body, change = self._take_row(body)
             source = {**source, SOURCE_KEY: change}
-        origin = message.format or message.mapped_from
-        untied: dict[str, Any] = {"format": "", "codec": None, "memory": None, "media_type": "", "mapped_from": origin}
+        mapped_from = message.format or message.mapped_from
+        untied: dict[str, Any] = {
+            "format": "",
+            "codec": None,
+            "memory": None,
+            "media_type": "",
+            "mapped_from": mapped_from,
+        }
         return (message.with_(body=body, source=source, changed=True, **untied),)
 
     def _read_values(self, message: Message) -> Any:

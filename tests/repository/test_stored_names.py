@@ -7,6 +7,7 @@ from msgspec.structs import fields
 from esb.config.tools.diff import PartChange
 from esb.dry_run.explain import Explanation
 from esb.dry_run.impact import Impact
+from esb.engine.store.config_changes import PlannedChange
 from esb.features.canary.evidence import TrialRecord
 from esb.features.cluster.nodes.member_list import GroupMember
 
@@ -18,6 +19,7 @@ from esb.features.cluster.nodes.member_list import GroupMember
         (TrialRecord, {"timings": "looks", "others": "heard"}),
         (Impact, {"examined": "looked"}),
         (PartChange, {"text": "said"}),
+        (PlannedChange, {"rollback_to": "origin"}),
         (Explanation, {"config_hash": "table"}),
     ],
 )

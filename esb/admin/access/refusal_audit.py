@@ -42,8 +42,8 @@ class RefusalAudit:
             return response
         if found := _find_refusal(request, response.status):
             why = request.get(PAGE_REFUSAL) or _read_title(response)
-            origin = request.remote or "the socket"
-            self._journal.add(*found, f"{request.method} {request.path[:120]} from {origin}", why)
+            remote = request.remote or "the socket"
+            self._journal.add(*found, f"{request.method} {request.path[:120]} from {remote}", why)
             await self._journal.flush()
         return response
 

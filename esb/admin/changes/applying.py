@@ -155,12 +155,14 @@ def _load(running: Config, registry: Registry, snapshot: ConfigSnapshot | None) 
     return earlier, registry
 
 
-async def load_config(bus: Bus, snapshot: ConfigSnapshot | None = None, origin: str = "") -> tuple[Config, Registry]:
+async def load_config(
+    bus: Bus, snapshot: ConfigSnapshot | None = None, rollback_to: str = ""
+) -> tuple[Config, Registry]:
     """Loads the configuration in a thread and adapts it to this process. Raises ConfigError."""
     async with bus.parts[ChangeState].files_lock:
         with building_config():
             config, registry = await asyncio.to_thread(_load, bus.config, bus.registry, snapshot)
-    return await bus.adapt_config(config, origin), registry
+    return await bus.adapt_config(config, rollback_to), registry
 
 
 def set_files_notice(bus: Bus, text: str) -> None:
@@ -320,7 +322,7 @@ async def roll_back(
         await require_listed_hosts(config, registry)
     if misdirected := await find_misdirected(bus.store, (running, bus.registry), stored, (config, registry), kept):
         raise ConfigError(misdirected)
-    plan = replace(actual_plan(running, config), origin=wanted)
+    plan = replace(actual_plan(running, config), rollback_to=wanted)
     warnings = await list_rollback_warnings(bus, config, registry)
     if restore:
         act = replace(act, why=f"{act.why} (restores {', '.join(restore)})".lstrip())
@@ -365,7 +367,7 @@ def _previous_config(made: Sequence[RecordedChange], running: str) -> str | None
     back two versions. A refresh of a lookup, which versions before 2.0 recorded, is no version of its own."""
     for item in made:
         if item.what == "rollback" and item.plan.after == running:
-            running = item.plan.origin or running
+            running = item.plan.rollback_to or running
         elif item.plan.after == running:
             if item.what != LOOKUP_CHANGE:
                 return item.plan.before or None
@@ -416,7 +418,9 @@ async def apply_config(
         await save_change(bus, plan, act, merge_moved_targets(bus, plan.moved, config))
 
     before = bus.config
-    await switch_config(bus, config, registry, plan.moved, is_from_files=not notice, origin=plan.origin, commit=sealed)
+    await switch_config(
+        bus, config, registry, plan.moved, is_from_files=not notice, rollback_to=plan.rollback_to, commit=sealed
+    )
     log_leftovers(before, config)
     set_files_notice(bus, notice)
     set_approval_warning(bus, plan, act)

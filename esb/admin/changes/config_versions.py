@@ -191,7 +191,7 @@ async def roll_back_config(control: ControlBus, request: RollbackRequest) -> Rol
     restore = request.get("restore") or ()
     done = await config_versions.roll_back(bus, request.get("table", ""), action, dry=dry, restore=restore)
     applied = await _describe_change(bus, before, done.plan)
-    return {**applied, "earlier": done.plan.origin, "kept": done.kept, "warnings": done.warnings}
+    return {**applied, "earlier": done.plan.rollback_to, "kept": done.kept, "warnings": done.warnings}
 
 
 async def _describe_change(bus: Bus, before: Config, plan: PlannedChange) -> Applied:

@@ -37,7 +37,7 @@ _MADE: Final = """WITH RECURSIVE made (id) AS (SELECT value FROM json_each(?)
 UNION ALL SELECT m.id FROM made CROSS JOIN message m ON m.parent = made.id)"""
 _NOT_FAILED: Final = f"""{_MADE} SELECT d.id FROM made CROSS JOIN delivery d ON d.message = made.id
 WHERE +d.state IN ('due', 'forwarded', 'delivered') AND d.{IS_TO_RECIPIENT}"""
-_ORIGIN: Final = f"""WITH RECURSIVE above (id, parent, route) AS (
+_ANCESTOR: Final = f"""WITH RECURSIVE above (id, parent, route) AS (
 SELECT id, parent, route FROM message WHERE id = {ROW_OF_UID}
 UNION ALL SELECT m.id, m.parent, m.route FROM above CROSS JOIN message m ON m.id = above.parent)
 SELECT id, route FROM above WHERE parent IS NULL"""
@@ -116,9 +116,9 @@ def _read_newer(db: sqlite3.Connection, places: OverwrittenPlaces, uid: str) -> 
     """Returns the route of the file that a message was made of, and the records at targets that are written by newer
     files which arrived before it.
     """
-    origin, route = db.execute(_ORIGIN, (uid,)).fetchone() or (0, "")
-    files = list(_read_files(db, origin, route))
-    if not files or files[-1].row != origin or route not in places.config.routes:
+    ancestor, route = db.execute(_ANCESTOR, (uid,)).fetchone() or (0, "")
+    files = list(_read_files(db, ancestor, route))
+    if not files or files[-1].row != ancestor or route not in places.config.routes:
         return route, set()
     newer = _list_newer(files[-1], files[:-1], places.config.routes[route])
     rows = db.execute(_NOT_FAILED, (json.dumps([file.row for file in newer]),))

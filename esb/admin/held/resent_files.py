@@ -22,7 +22,7 @@ from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import MessageState
 from esb.engine.store.sqlite.selects import select_value
 from esb.engine.store.staged import inherited
-from esb.engine.store.staged.faulty_files import describe_correction, is_same_name, origin_of
+from esb.engine.store.staged.faulty_files import describe_correction, is_same_name, sender_of
 from esb.engine.store.staged.part_keys import change_held
 
 MAX_COMPARED: Final = 50
@@ -40,7 +40,7 @@ class _File(NamedTuple):
     """A stored file of a route. `has_passed` says that it was neither held nor dropped."""
 
     row: int
-    origin: tuple[str, str]
+    sender: tuple[str, str]
     """The route with the folder, and the sender of a mail."""
     uid: str
     name: str
@@ -81,7 +81,7 @@ def save_reasons(transaction: Transaction, kept: Sequence[tuple[DeadLetter, Rese
 
 
 async def _compare_files(control: ControlBus, letters: Sequence[DeadLetter]) -> dict[str, Resent]:
-    """Compares each held file with the later files of its origin, and returns the warnings by id.
+    """Compares each held file with the later files of its sender, and returns the warnings by id.
 
     Finds nothing while the bus is stopped.
     """
@@ -161,10 +161,10 @@ def _read_files(db: sqlite3.Connection, held: Sequence[int], routes: Sequence[st
     for row, uid, route, has_passed, accepted_at, packed in db.execute(_FILES, (first_row, json.dumps(routes))):
         source = unpack_values(packed)
         if source.get("name"):
-            origin = (origin_of(route, source), str(source.get("from")))
+            sender = (sender_of(route, source), str(source.get("from")))
             file = _File(
                 row=row,
-                origin=origin,
+                sender=sender,
                 uid=uid,
                 name=str(source["name"]),
                 has_passed=has_passed,
@@ -177,7 +177,7 @@ def _read_files(db: sqlite3.Connection, held: Sequence[int], routes: Sequence[st
 
 def _list_later(held: _File, files: Sequence[_File], route: RouteSpec) -> list[_File]:
     """Returns the later files that may be a correction of the held one, beginning with those of its name."""
-    later = [file for file in files if file.row > held.row and file.origin == held.origin and file.has_passed]
+    later = [file for file in files if file.row > held.row and file.sender == held.sender and file.has_passed]
     if expects_repeats(route):
         later = [file for file in later if file.accepted_at <= held.accepted_at + route.once_for]
     return sorted(later, key=lambda file: not is_same_name(held.name, file.name))[:MAX_COMPARED]

@@ -13,13 +13,13 @@ from esb.admin.request_types import ActivityRequest, LastAnswerRequest
 from esb.admin.serializers import format_time
 from esb.admin.store import message_queries, part_activity
 from esb.engine.delivery.lane import Lane
-from esb.engine.store.outbox.accounting import ORIGIN_ENTRIES, PLANNED_ENTRIES, hour_of
+from esb.engine.store.outbox.accounting import KIND_ENTRIES, PLANNED_ENTRIES, hour_of
 from esb.engine.store.pause_table import read_pauses
 
 HOURS: Final = 24
 MAX_ATTEMPTS: Final = 10
 _BOOKS: Final = {
-    "route": ("messages", tuple(ORIGIN_ENTRIES.values()), ("quarantined", "unmatched", "dead", "expired")),
+    "route": ("messages", tuple(KIND_ENTRIES.values()), ("quarantined", "unmatched", "dead", "expired")),
     "target": ("deliveries", PLANNED_ENTRIES[:1], ("dead", "expired")),
 }
 """For each scope: its book, its entries for accepted items, and its entries for failed ones."""

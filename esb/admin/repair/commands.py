@@ -49,7 +49,7 @@ class Command(Struct, frozen=True, kw_only=True):
 # The state of a selected delivery is checked by its selection, and again by `reenter`.
 _OF_DELIVERY: Final = {Cause.HELD, Cause.MAYBE_SENT, Cause.UNREADABLE, Cause.EXPIRED, Cause.RANDOM}
 _OF_MESSAGE: Final = {Cause.DISCARDED, Cause.UNFINISHED, Cause.RESPONDED, Cause.TOO_LARGE, Cause.OTHER_SHAPE}
-_SELECTED: Final = _OF_DELIVERY | _OF_MESSAGE | {Cause.ORIGIN_GONE, Cause.PART_GONE}
+_SELECTED: Final = _OF_DELIVERY | _OF_MESSAGE | {Cause.ANCESTOR_GONE, Cause.PART_GONE}
 
 UPDATE: Final = Command(verdicts=("changes", "elsewhere"), ignores=_SELECTED)
 DEAD_REPLAY: Final = Command(verdicts=("same", "changes", "elsewhere"), ignores=_SELECTED | {Cause.EDITED})

@@ -50,7 +50,7 @@ from esb.message.delivery_marks import RESPONSE_ROUTE_KEY, UNEDITED_KEY, VARIABL
 
 BATCH_BYTES: Final = 1_000_000
 """No further family is read with others that have this size."""
-MEMBER_ORIGINS: Final = ("route", "tap", "event")
+MEMBER_KINDS: Final = ("route", "tap", "event")
 RESPONSE_KEYS: Final = (RESPONSE_ROUTE_KEY, VARIABLES_KEY)
 
 _LISTED: Final = "IN (SELECT value FROM json_each({}))"
@@ -61,7 +61,7 @@ SELECT c.id FROM made JOIN message c ON c.parent = made.id) SELECT id FROM made)
 _END: Final = Columns(f"""m.state, {MESSAGE_CAUSE} AS cause, m.{ENDED_IN_PLANNING} AS is_held, m.edited, m.parent,
 m.reason, m.keys""")
 _SENT: Final = Columns(f"d.id, d.target, d.nr, d.state, {DELIVERY_CAUSE} AS cause, d.edited, d.ended_at")
-_MEMBERS: Final = f"SELECT id FROM message WHERE parent = ? AND part IS NULL AND made IN {MEMBER_ORIGINS} ORDER BY id"
+_MEMBERS: Final = f"SELECT id FROM message WHERE parent = ? AND part IS NULL AND made IN {MEMBER_KINDS} ORDER BY id"
 _PARTS: Final = "SELECT id FROM message WHERE parent = ? AND made = 'part'"
 _STORED_ROWS: Final = f"SELECT {count_rows_of('m.id')} FROM message m WHERE parent = ? AND made = 'part'"
 _MAY_BE_UNDELIVERED: Final = f"""WITH RECURSIVE later (id) AS ({_PARTS} UNION
@@ -180,7 +180,7 @@ class Family(Struct, frozen=True, kw_only=True):
     """
 
     head: FamilyMember
-    origins: Sequence[FamilyMember]
+    ancestors: Sequence[FamilyMember]
     """The messages of which the head was made, the first one first."""
     pruned_routes: frozenset[str]
     """The routes that have lost messages of that time."""
@@ -188,12 +188,12 @@ class Family(Struct, frozen=True, kw_only=True):
     """The rows of a split that are no longer stored."""
     version: object
     is_cut: bool = False
-    """Its origins are left out, because their steps cannot run again."""
+    """Its ancestors are left out, because their steps cannot run again."""
 
     @property
     def routes(self) -> tuple[str, ...]:
         """The routes that the message has passed: those of the messages that it was made from, followed by its own."""
-        return tuple(member.message.route for member in (*self.origins, self.head))
+        return tuple(member.message.route for member in (*self.ancestors, self.head))
 
     def head_of(self, member: FamilyMember) -> FamilyMember:
         """Returns the top message to which a copy or another derived message belongs: the family's main message. The
@@ -295,18 +295,18 @@ def is_made_by_steps(message: OpenMessage) -> bool:
     """
     if message.made == "source":
         return "event" in message.source and "topic" in message.source
-    return message.made in ("part", *MEMBER_ORIGINS) and not is_successor(message)
+    return message.made in ("part", *MEMBER_KINDS) and not is_successor(message)
 
 
-def _has_origin(member: FamilyMember) -> bool:
+def _has_ancestor(member: FamilyMember) -> bool:
     return not member.is_edited and is_made_by_steps(member.message)
 
 
 class FamilyReader:
-    """Reads a batch of stored messages, each with its origins and all deliveries and messages that it has caused.
+    """Reads a batch of stored messages, each with its ancestors and all deliveries and messages that it has caused.
 
-    It reads common origins only once. With `config` it also reads the requests that its targets have built. The origins
-    of subscribers are looked for in the `others` too.
+    It reads common ancestors only once. With `config` it also reads the requests that its targets have built. The
+    ancestors of subscribers are looked for in the `others` too.
     """
 
     def __init__(self, db: sqlite3.Connection, config: Config | None = None, others: Sequence[OtherStore] = ()) -> None:
@@ -315,7 +315,7 @@ class FamilyReader:
         self._db = db
         self._store = folder_of(db)
         self._read_edits = cache(partial(last_action_times, db, "edit"))
-        self._read_origin = cache(self._read_member)
+        self._read_ancestor = cache(self._read_member)
         self._read_pruned = cache(self._read_pruned_routes)
         self._other_stores = others
 
@@ -324,21 +324,21 @@ class FamilyReader:
         self._other_stores = ()
 
     def find_head(self, row: int) -> int:
-        member = self._read_origin(row)
+        member = self._read_ancestor(row)
         owner = None if member is None else self._find_owner(member)
         return row if owner is None else self.find_head(owner)
 
     def read_family(self, row: int) -> Family | None:
-        """Reads a message with its origins and all that it has caused. None if the message is gone, or belongs to the
+        """Reads a message with its ancestors and all that it has caused. None if the message is gone, or belongs to the
         family of another one.
         """
         version = read_version(self._db, row)  # first, so that a change during the reading outdates it
-        head = self._read_origin(row)
+        head = self._read_ancestor(row)
         if head is None or self._find_owner(head) is not None:
             return None
         return Family(
             head=head,
-            origins=self._list_origins(head),
+            ancestors=self._list_ancestors(head),
             pruned_routes=self._read_pruned(hour_of(head.message.accepted_at)),
             lost_rows=sum(self._count_lost_rows(member.message) for member in head.with_children()),
             version=version,
@@ -350,39 +350,39 @@ class FamilyReader:
         return self._read_sent(list(map(_SENT.read, cells)))
 
     def _find_owner(self, member: FamilyMember) -> int | None:
-        is_member = member.message.made in MEMBER_ORIGINS and not is_successor(member.message)
+        is_member = member.message.made in MEMBER_KINDS and not is_successor(member.message)
         owner = member.parent if is_member else None
         return owner if owner and select_value(self._db, "SELECT 1 FROM message WHERE id = ?", (owner,)) else None
 
-    def _list_origins(self, member: FamilyMember) -> list[FamilyMember]:
+    def _list_ancestors(self, member: FamilyMember) -> list[FamilyMember]:
         members = self._with_parents(member)
         while published := self._find_event_of(members[0]):
             members = published + members
         return members[:-1]
 
     def _with_parents(self, member: FamilyMember) -> list[FamilyMember]:
-        row = member.parent if _has_origin(member) and member.message.made != "source" else None
-        parent = self._read_origin(row) if row else None
+        row = member.parent if _has_ancestor(member) and member.message.made != "source" else None
+        parent = self._read_ancestor(row) if row else None
         return [member] if parent is None else [*self._with_parents(parent), member]
 
     def _find_event_of(self, member: FamilyMember) -> list[FamilyMember]:
         """Returns the published event from which a subscriber's message was made, after the messages that led to that
         event. The publisher may have had another worker.
         """
-        if member.message.made != "source" or not _has_origin(member):
+        if member.message.made != "source" or not _has_ancestor(member):
             return []
         uid = str(member.message.source["event"])
         return self._read_event(uid) or self._read_event_elsewhere(uid)
 
     def _read_event(self, uid: str) -> list[FamilyMember]:
         row = find_row(self._db, uid)
-        event = self._read_origin(row) if row else None
+        event = self._read_ancestor(row) if row else None
         return [] if event is None else self._with_parents(event)
 
     def _read_event_elsewhere(self, uid: str) -> list[FamilyMember]:
         for store in self._other_stores:
             found: list[FamilyMember] = []
-            with suppress(StoreError), store.reading() as other:  # the comparison names a message without its origin
+            with suppress(StoreError), store.reading() as other:  # the comparison names a message without its ancestor
                 found = FamilyReader(other)._read_event(uid)
             if found:
                 return found

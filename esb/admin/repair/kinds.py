@@ -24,9 +24,9 @@ class Cause(Enum):
     ENDED_BY_OTHER = "it was ended because of another message"
     EARLIER = "it arrived before the replaced rows came into force. Select it by its time"
 
-    # Its origins
+    # Its ancestors
     PARTLY = "the steps that have made it of other messages cannot run again, so only the later steps ran"
-    ORIGIN_GONE = "the message of which it was made is no longer stored"
+    ANCESTOR_GONE = "the message of which it was made is no longer stored"
     PART_GONE = "its part is no longer stored"
     ROW_GONE = "its row is no longer stored"
     DROPPED_ROW = "its message no longer has this row"

@@ -25,7 +25,7 @@ def compare_delivery(family: Family, last: Sent, rules: Rules) -> list[DeliveryD
     sent = last.delivery
     found = compare(family, rules)
     owner = find_owner(family, sent)
-    is_derived = (family.origins or owner is not family.head) and owner.message.made != "tap"
+    is_derived = (family.ancestors or owner is not family.head) and owner.message.made != "tap"
     unplanned = [item for item in found if item.sides and not _has_stored(item.sides, sent)]
     fails_itself = any(item.failure and item.member.message.row == owner.message.row for item in found)
     if not is_derived or not unplanned or fails_itself:
@@ -34,7 +34,7 @@ def compare_delivery(family: Family, last: Sent, rules: Rules) -> list[DeliveryD
     fails_earlier = any(item.cause is Cause.FAILS and item.member.message.row == sent.message for item in unplanned)
     if is_unpaired or fails_earlier:
         return found
-    return compare(replace(family, head=owner, origins=(), is_cut=True), rules)
+    return compare(replace(family, head=owner, ancestors=(), is_cut=True), rules)
 
 
 def _has_stored(sides: Pairing, sent: StoredDelivery) -> bool:
@@ -65,7 +65,7 @@ def find_stale_input(family: Family, rules: Rules) -> Cause | None:
     stored = family.head.message
     try:
         with planning_with(counts=False, logs=False):
-            made = rules.inputs.make(stored, family.origins, rules.command)
+            made = rules.inputs.make(stored, family.ancestors, rules.command)
     except LeftOut as reason:
         return Cause.OLD_ROW if reason.cause in UNPAIRED else None
     return None if made.message is stored else Cause.OLD_ROW

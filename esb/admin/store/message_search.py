@@ -75,7 +75,7 @@ WHERE d.message = ? ORDER BY d.id, a.n DESC"""
 _TROUBLES = f"""SELECT d.target, {DELIVERY_CAUSE}, {LAST_CODE} FROM delivery d
 WHERE d.message = ? AND d.error <> '' ORDER BY d.id"""
 _DELIVERIES = "SELECT * FROM delivery WHERE message IN (SELECT value FROM json_each(?))"
-_ORIGIN = f"""SELECT {inherited.SOURCE}, {body_table.content()}, b.media, {inherited.HEADERS} FROM message m
+_STORED = f"""SELECT {inherited.SOURCE}, {body_table.content()}, b.media, {inherited.HEADERS} FROM message m
 LEFT JOIN body b ON b.id = m.body WHERE m.id = ?"""
 
 Position = tuple[float, int]
@@ -375,14 +375,14 @@ def read_texts(db: sqlite3.Connection, messages: Sequence[int]) -> dict[int, Mes
     """The texts of these messages by their rows. Messages that were pruned meanwhile are left out."""
     found = {}
     for message in messages:
-        origin = db.execute(_ORIGIN, (message,)).fetchone()
-        if origin is not None:
+        stored = db.execute(_STORED, (message,)).fetchone()
+        if stored is not None:
             rows = db.execute(_TEXTS, (message,)).fetchall()
             reasons = dict.fromkeys((target, error) for target, error, _, _ in rows if error)
             attempts = dict.fromkeys(
                 (target, code, *_failure_texts(params)) for target, _, code, params in rows if code
             )
-            source, data, file, media, headers = origin
+            source, data, file, media, headers = stored
             facts = dict.fromkeys(db.execute(_TROUBLES, (message,)).fetchall()) if reasons else ()
             found[message] = MessageTexts(
                 source=unpack_values(source),

@@ -13,7 +13,7 @@ from esb.engine.store.outbox.accounting import (
     EVIDENCE_BOOK,
     HOUR_S,
     IS_PROBE,
-    ORIGIN_ENTRIES,
+    KIND_ENTRIES,
     PROBED_MESSAGES,
     hour_of,
 )
@@ -30,16 +30,16 @@ _FIRST = "SELECT min(hour) FROM account WHERE book = 'messages' AND name = ?"
 MAX_SEARCHED_ROWS = 500
 """The rows that are searched at the head of each queue. An index by route would slow down every commit."""
 
-_ORIGINS = tuple(ORIGIN_ENTRIES.values())
-_TOTALS = f"SELECT name, sum(n) AS n FROM account_total WHERE book = 'messages' AND entry IN {_ORIGINS} GROUP BY name"
+_ARRIVALS = tuple(KIND_ENTRIES.values())
+_TOTALS = f"SELECT name, sum(n) AS n FROM account_total WHERE book = 'messages' AND entry IN {_ARRIVALS} GROUP BY name"
 _ACCEPTED = f"""SELECT name, (SELECT coalesce(sum(n), 0) FROM account a
 WHERE (a.book, a.name, a.entry) = (t.book, t.name, t.entry) AND hour >= :hour) AS n FROM account_total t
-WHERE book = 'messages' AND entry IN {_ORIGINS} AND name IN (SELECT value FROM json_each(:routes))"""
+WHERE book = 'messages' AND entry IN {_ARRIVALS} AND name IN (SELECT value FROM json_each(:routes))"""
 _LEFT_OUT = f"""SELECT route, count(*) FROM message WHERE {IS_PROBE} AND accepted_at >= :hour * {HOUR_S} GROUP BY 1
 UNION ALL SELECT name, sum(n) FROM account WHERE book = '{PROBED_MESSAGES}' AND hour >= :hour GROUP BY 1
 UNION ALL SELECT name, sum(n) FROM account WHERE book = '{EVIDENCE_BOOK}' AND entry = 'done' AND hour >= :hour
 GROUP BY 1"""
-_COUNT_OPEN = f"sum(iif(entry IN {_ORIGINS}, n, iif(entry IN {CLOSED_STATES}, -n, 0)))"
+_COUNT_OPEN = f"sum(iif(entry IN {_ARRIVALS}, n, iif(entry IN {CLOSED_STATES}, -n, 0)))"
 _OPEN = f"SELECT name, {_COUNT_OPEN} AS open FROM account_total WHERE book = 'messages' GROUP BY name HAVING open > 0"
 _OPEN_BY_HOUR = f"""SELECT hour, {_COUNT_OPEN} FROM account WHERE book = 'messages' AND name = ?
 GROUP BY hour ORDER BY hour DESC"""

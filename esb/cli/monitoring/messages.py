@@ -179,9 +179,9 @@ def show_message(name: str, body: bool, unmask: str | None, file: Path | None, a
 def print_message(response: MessageDetails) -> None:
     """Prints one message with its deliveries."""
     print_line(f"{response['id']}  {response['route']}  {response['state']}  {response['reason']}")
-    origin = "" if response["made"] == "source" else f", {MADE_WORDS[response['made']]} another message"
+    made_by = "" if response["made"] == "source" else f", {MADE_WORDS[response['made']]} another message"
     keys = f", keys: {_format_keys(response['keys'])}" if response["keys"] else ""
-    print_line(f"accepted {response['accepted']}, {response['size']} bytes{origin}{keys}")
+    print_line(f"accepted {response['accepted']}, {response['size']} bytes{made_by}{keys}")
     print_lines(left_out_parts(response), prefix="left out: ")
     if response["waits"] is not None:
         print_line(format_wait(response["waits"]))
@@ -280,9 +280,9 @@ def _print_journeys(response: Trace) -> None:
 def _print_journey(item: TracedMessage) -> None:
     print_line(f"{item['id']}  {item['route']}  {item['state']}  {item['reason']}".rstrip())
     place = format_place(item["trace"]) if item["made"] == "part" else ""
-    origin = f", {f'{place} of' if place else MADE_WORDS[item['made']]} {item['parent']}" if item["parent"] else ""
+    made_by = f", {f'{place} of' if place else MADE_WORDS[item['made']]} {item['parent']}" if item["parent"] else ""
     source = f" from {printable(str(item['source']['name']))}" if item["source"].get("name") else ""
-    print_line(f"{item['accepted']}  received{source} by node {item['node']}, {item['size']} bytes{origin}")
+    print_line(f"{item['accepted']}  received{source} by node {item['node']}, {item['size']} bytes{made_by}")
     print_lines(left_out_parts(item), prefix="   left out: ")
     if item["waits"] is not None:
         print_line(f"   {item['waits']['why']}; to do: {item['waits']['do']}")

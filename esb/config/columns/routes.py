@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from esb.config.columns.origins import NO_ROW, ColumnCollector, TableOrigin, any_of, row_of
+from esb.config.columns.lineage import NO_ROW, ColumnCollector, Lineage, any_of, row_of
 from esb.config.contracts.folder import ContractFolder
 from esb.config.map_fields import Computed, Each, Fixed
 from esb.config.model import Config
@@ -89,14 +89,14 @@ class _Flow:
     def __init__(self, config: Config, folder: Path) -> None:
         self.columns = ColumnCollector()
         self.sent_unchanged: set[Place] = set()  # the reads whose file a target gets as it came
-        self._files: list[TableOrigin] = []  # the body behind each read
+        self._files: list[Lineage] = []  # the body behind each read
         self._config = config
         self._folder = folder
         self._shape = cache(ContractFolder(folder / "contracts", compiled=config.compiled_schemas).shape)
-        self._entered: dict[Place, list[TableOrigin]] = {}
+        self._entered: dict[Place, list[Lineage]] = {}
         self._within: list[Place] = []
 
-    def _is_new(self, place: Place, scope: TableOrigin) -> bool:
+    def _is_new(self, place: Place, scope: Lineage) -> bool:
         """Records a visit of a route or a target in the search for column names, and returns whether it must be
         searched. It need not in a cycle, or when an earlier visit had variables from the same tables.
         """
@@ -106,8 +106,8 @@ class _Flow:
         seen.append(scope)
         return True
 
-    def enter_route(self, name: str | None, body: TableOrigin) -> None:
-        """Collects the columns that a route names, for a body with this origin."""
+    def enter_route(self, name: str | None, body: Lineage) -> None:
+        """Collects the columns that a route names, for a body with this lineage."""
         route = self._config.routes.get(name or "")
         if route is None or not self._is_new(route.place, body):
             return
@@ -124,11 +124,11 @@ class _Flow:
             self._send(case.to, self._follow(case.do, scope, owner), owner)
         self._within.pop()
 
-    def _add_keys(self, route: RouteSpec, scope: TableOrigin) -> None:
+    def _add_keys(self, route: RouteSpec, scope: Lineage) -> None:
         for text in (route.once, route.order_by, *route.keys.values(), *(source.once for source in route.sources)):
             self.columns.add_template(text, scope)
 
-    def _send(self, recipients: Sequence[RecipientSpec], scope: TableOrigin, owner: str) -> None:
+    def _send(self, recipients: Sequence[RecipientSpec], scope: Lineage, owner: str) -> None:
         for to in recipients:
             self.columns.add_template(to.choice.selector if to.choice else None, scope)
             sent = self._follow(to.do, scope, owner)
@@ -138,7 +138,7 @@ class _Flow:
                 self.columns.add_whole(sent)
                 self._add_contract(topic.contract, sent)
 
-    def _deliver(self, name: str, scope: TableOrigin, request: TableOrigin | None = None) -> None:
+    def _deliver(self, name: str, scope: Lineage, request: Lineage | None = None) -> None:
         """Follows a message to a target or to `route:NAME`. `request` is sent in place of its body."""
         self.enter_route(requested_route(name), request or scope.fields["body"])
         target = self._config.targets.get(name)
@@ -159,15 +159,15 @@ class _Flow:
             self._deliver(other, scope, request)
         self._within.pop()
 
-    def _follow(self, steps: Sequence[StepSpec], scope: TableOrigin, owner: str) -> TableOrigin:
-        """Collects the columns that these steps name, and returns the origins of the variables after them."""
+    def _follow(self, steps: Sequence[StepSpec], scope: Lineage, owner: str) -> Lineage:
+        """Collects the columns that these steps name, and returns the lineages of the variables after them."""
         for step in steps:
             self.columns.add_expression(step.condition, scope)
             after = self._after_step(step, scope, owner)
             scope = after if step.condition is None else any_of(scope, after)
         return scope
 
-    def _after_step(self, step: StepSpec, scope: TableOrigin, owner: str) -> TableOrigin:
+    def _after_step(self, step: StepSpec, scope: Lineage, owner: str) -> Lineage:
         """Collects the table columns that one step refers to, and returns from which tables each variable may come
         after the step.
         """
@@ -184,7 +184,7 @@ class _Flow:
             return any_of(*(self._follow(inner, scope, owner) for inner in step.inner))
         if effect.body == "parts":
             part = self.columns.add_path(scope, _keys_of(f"body.{step.main_value.removeprefix('body.')}"))
-            scope = scope.with_field(_BODY, part).with_field(["parent"], TableOrigin(fields=values))
+            scope = scope.with_field(_BODY, part).with_field(["parent"], Lineage(fields=values))
             self._add_options(step.options, scope)
         result = self._result_of(step, scope, step.place_in(owner))
         for path in effect.sets:
@@ -193,7 +193,7 @@ class _Flow:
         is_code = effect.body == "unknown" and not effect.sets and not step.callees
         return scope.with_field(_BODY, result) if effect.body == "mapped" or is_code else scope
 
-    def _add_step(self, step: StepSpec, scope: TableOrigin) -> dict[str, TableOrigin]:
+    def _add_step(self, step: StepSpec, scope: Lineage) -> dict[str, Lineage]:
         """Notes the table columns that a step refers to. Returns, by option key, from which tables the value of each
         expression and request may come.
         """
@@ -217,7 +217,7 @@ class _Flow:
             self._deliver(name, scope, values.get("with"))
         return values
 
-    def _result_of(self, step: StepSpec, scope: TableOrigin, place: Place) -> TableOrigin:
+    def _result_of(self, step: StepSpec, scope: Lineage, place: Place) -> Lineage:
         """Returns from which tables the result of a step's map, lookup or decision table may come."""
         effect = step.effect
         if (decision := self._config.decisions.get(effect.decision or "")) is not None:
@@ -229,7 +229,7 @@ class _Flow:
         each = each_of_step(step)
         return self._add_map(effect.map or "", scope) if each is None else self._add_value(each, scope)
 
-    def _add_options(self, options: Any, scope: TableOrigin) -> dict[str, TableOrigin]:
+    def _add_options(self, options: Any, scope: Lineage) -> dict[str, Lineage]:
         """Notes the table columns that options refer to. Returns, by option key, from which tables the value of each
         expression and request may come. An expression whose key is a path has the variable `item`.
         """
@@ -246,8 +246,8 @@ class _Flow:
                 values[key] = self.columns.add_expression(text, scope.with_field(["item"], item))
         return values
 
-    def _add_map(self, name: str, scope: TableOrigin) -> TableOrigin:
-        """Notes the columns that a map names, and returns the origin of its result."""
+    def _add_map(self, name: str, scope: Lineage) -> Lineage:
+        """Notes the columns that a map names, and returns the lineage of its result."""
         spec = self._config.maps.get(name)
         result = NO_ROW
         if spec is None or spec.place in self._within:
@@ -265,7 +265,7 @@ class _Flow:
         self._within.pop()
         return result
 
-    def _add_value(self, value: Computed | Fixed | Each, scope: TableOrigin) -> TableOrigin:
+    def _add_value(self, value: Computed | Fixed | Each, scope: Lineage) -> Lineage:
         if not isinstance(value, Each):
             return self.columns.add_expression(value.text, scope) if isinstance(value, Computed) else NO_ROW
         scope = scope.with_item(self._add_value(value.items, scope))
@@ -273,16 +273,16 @@ class _Flow:
             self.columns.add_whole(self._add_value(key, scope))
         return self._add_map(value.map, scope)
 
-    def _add_body_fields(self, spec: ComponentSpec, body: TableOrigin) -> None:
+    def _add_body_fields(self, spec: ComponentSpec, body: Lineage) -> None:
         self.columns.add_columns(body, self._body_fields(spec, body))
 
-    def _body_fields(self, spec: ComponentSpec, body: TableOrigin) -> list[str]:
+    def _body_fields(self, spec: ComponentSpec, body: Lineage) -> list[str]:
         if spec.component.body_fields is not None and body.has_rows:
             with suppress(OptionError):
                 return list(spec.component.body_fields(spec.options))
         return []
 
-    def _add_contract(self, name: str | None, scope: TableOrigin) -> None:
+    def _add_contract(self, name: str | None, scope: Lineage) -> None:
         if name is not None and scope.fields["body"].has_rows:
             self.columns.add_shape(scope.fields["body"], self._shape(name))
 

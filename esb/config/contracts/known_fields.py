@@ -12,11 +12,11 @@ _XML_ONLY: Final = frozenset(("#text", "#mixed", "@type", "@nil", "@schemaLocati
 
 
 class KnownFields(Struct, frozen=True):
-    """The fields of a body. `origin` is their source: `contract order@1`, `shape order@1` or `map order_to_erp`.
+    """The fields of a body. `declarer` names their source: `contract order@1`, `shape order@1` or `map order_to_erp`.
     `changed`: a step has set or removed some since. `values` is "xml" for XML Schema, "typed" when the contract tells
     numbers from texts, and "texts" when all single values are texts."""
 
-    origin: str
+    declarer: str
     shape: Shape
     values: Literal["", "xml", "typed", "texts"] = ""
     changed: bool = False

@@ -79,10 +79,10 @@ def _read_modules(path: Path, files: XmlFiles) -> dict[Path, Any]:
 
 def _read_documents(modules: Mapping[Path, Any], files: XmlFiles) -> Iterator[tuple[Path, Any]]:
     """The files that the rules name in `document("codes.xml")`, where standards keep their code lists."""
-    for origin, root in modules.items():
+    for referrer, root in modules.items():
         expressions = (item.get(name, "") for item in root.iter(f"{XSL}*") for name in ("select", "test", "match"))
         for reference in sorted({found for text in expressions for found in _DOCUMENT.findall(text)}):
-            if (path := files.find(reference, origin)) not in modules:
+            if (path := files.find(reference, referrer)) not in modules:
                 yield path, files.parse(path)
 
 

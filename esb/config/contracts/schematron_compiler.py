@@ -86,16 +86,16 @@ def _resolve_includes(schema: Any, path: Path, files: XmlFiles) -> None:
     for _ in range(MAX_INCLUDES):
         if not pending:
             return
-        link, origin = pending.pop(next((at for at, (item, _) in enumerate(pending) if item.get("href")), 0))
+        link, referrer = pending.pop(next((at for at, (item, _) in enumerate(pending) if item.get("href")), 0))
         if link.get("rule") is None:
             reference, _, fragment = _required(link, "href").partition("#")
-            origin = files.find(reference, origin) if reference else origin
-            part = _by_id(files.parse(origin), "*", fragment) if fragment else files.parse(origin)
+            referrer = files.find(reference, referrer) if reference else referrer
+            part = _by_id(files.parse(referrer), "*", fragment) if fragment else files.parse(referrer)
             for element in part.iter(etree.Element):
                 element.sourceline = min(link.sourceline, _MAX_LINE)
         else:
             part = deepcopy(_by_id(schema, "rule", link.get("rule")))
-        pending += [(inner, origin) for inner in part.iter(*links)]
+        pending += [(inner, referrer) for inner in part.iter(*links)]
         parent = link.getparent()
         at = link.getparent().index(link)
         parent[at : at + 1] = [part] if link.tag == links[0] and part.tag != f"{SCH}schema" else list(part)

@@ -129,9 +129,9 @@ def xml_bytes(message: Message, language: str = "an XML Schema") -> bytes:
     if type(body) is bytes:
         return body
     if not TREE_RULES[message.format].xml:
-        origin = f"read as {message.format}" if message.format else "made by a map"
+        made_by = f"read as {message.format}" if message.format else "made by a map"
         hint = 'Add { write = "xml" } before the check'
-        raise MessageError(f"{language} needs XML, but the body is {origin}. {hint}", code="M233", place="body")
+        raise MessageError(f"{language} needs XML, but the body is {made_by}. {hint}", code="M233", place="body")
     if not message.changed:
         return message.raw
     return encode_limited(message.codec, message.untyped_body(), message.memory, write_limit(message.raw))

@@ -10,7 +10,7 @@ from esb.config.map_fields import Computed, Each, Fixed, MapEntry, MapSpec, item
 from esb.config.maps.mapping import CompiledMap, InnerMap, MappedField, MappedList
 from esb.errors import OptionError
 from esb.expressions import Environment
-from esb.expressions.generation.repetition_codegen import item_origin
+from esb.expressions.generation.repetition_codegen import item_path_of
 from esb.expressions.selectors import EVERY
 from esb.expressions.values import type_name
 from esb.message.trees.item_scope import ONE_ITEM
@@ -90,7 +90,7 @@ class MapCompiler:
             return replace(field, value=value.value)
         if isinstance(value, Computed):
             program = compiled(value.text, types)
-            source = item_origin(program.tree, {})
+            source = item_path_of(program.tree, {})
             maker = makers.get(source[0]) if source[1:] == (ONE_ITEM,) else None
             return replace(field, program=program.with_all_matches() if entry.role == "let" else program, maker=maker)
         by = tuple(compiled(key.text, {**types, **item_variables(is_grouped=False)}) for key in value.by)

@@ -85,8 +85,8 @@ def find_classes(config: Config, contracts: Path) -> Mapping[str, set[str]]:
     heirs = _find_heirs(config)
     classes = {name: set[str]() for name in shortest_paths(own, heirs.__getitem__)}
     for data_class in set[str]().union(*own.values()):
-        origins = [name for name in own if data_class in own[name]]
-        for name in shortest_paths(origins, heirs.__getitem__):
+        owners = [name for name in own if data_class in own[name]]
+        for name in shortest_paths(owners, heirs.__getitem__):
             classes[name].add(data_class)
     return classes
 

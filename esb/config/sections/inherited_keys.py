@@ -128,12 +128,12 @@ class KeyMerge(msgspec.Struct, frozen=True):
             here = (*place, key)
             there = (*origin, key)
             if key not in own:
-                self.record_origin(lent[key], here, there)
+                self.record_location(lent[key], here, there)
             elif isinstance(own[key], Mapping) and isinstance(lent[key], Mapping):
                 result[key] = self.apply(own[key], lent[key], here, there)
         return result
 
-    def record_origin(self, value: Any, place: Place, origin: Place) -> None:
+    def record_location(self, value: Any, place: Place, origin: Place) -> None:
         """Records in the source map where an inherited value is written. Each key of a table has its own origin, since
         an environment may have replaced it.
         """
@@ -142,7 +142,7 @@ class KeyMerge(msgspec.Struct, frozen=True):
         self.source_map.add_inherited(place, Expansion(location, use, given=False, exact=True))
         if isinstance(value, Mapping):
             for key, item in value.items():
-                self.record_origin(item, (*place, key), (*origin, key))
+                self.record_location(item, (*place, key), (*origin, key))
 
 
 def _host_of(address: str) -> str:

@@ -35,7 +35,7 @@ def check_slip_stops(config: Config, diagnostics: Diagnostics) -> None:
             target = config.targets.get(to.target or "")
             reason = "is another route, so its outcome is not known here" if to.route is not None else ""
             if target is not None and target.order_by is not None:
-                reason = f"has an order_by of its own{order_origin(target)}"
+                reason = f"has an order_by of its own{describe_order_place(target)}"
             if to.choice is not None and to.choice.slip and reason:
                 message = f'route "{route.name}": {to.name} {reason}, and it cannot be used with slip'
                 diagnostics.add(to.place, "E365", message, "remove it from allow, or write from instead of slip")
@@ -62,11 +62,11 @@ def _member_conflict(member: TargetSpec) -> str:
     """A setting of the target that a member of a group must not have; "" when there is none."""
     if member.members:
         return "members itself"
-    order = "" if member.order_by is None else f"an order of its own{order_origin(member)}"
+    order = "" if member.order_by is None else f"an order of its own{describe_order_place(member)}"
     return "steps of its own" if member.do else order
 
 
-def order_origin(target: TargetSpec) -> str:
+def describe_order_place(target: TargetSpec) -> str:
     """Returns the remark for an error message that a target's order is a default and how to end it; "" if the
     configuration names the order.
     """

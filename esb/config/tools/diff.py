@@ -265,31 +265,33 @@ def _compare_sources(before: RouteSpec, after: RouteSpec) -> Iterator[ChangedFac
     """
     old = facts.describe_sources(before)
     new = facts.describe_sources(after)
-    origins = _find_origins(old, new)
+    predecessors = _find_predecessors(old, new)
     for place, source in new.items():
-        earlier = {place: old[origins[place]]} if place in origins else {}
+        earlier = {place: old[predecessors[place]]} if place in predecessors else {}
         yield from compare_facts(earlier, {place: source})
-    staying = [origins[place] for place in new if place in origins]
+    staying = [predecessors[place] for place in new if place in predecessors]
     yield from compare_facts({place: old[place] for place in old if place not in staying}, {})
     if staying != [place for place in old if place in staying]:
         yield ChangedFact(("sources",), f"now in the order {', '.join(staying)}")
 
 
-def _find_origins(old: Mapping[str, Mapping[str, Fact]], new: Mapping[str, Mapping[str, Fact]]) -> dict[str, str]:
+def _find_predecessors(old: Mapping[str, Mapping[str, Fact]], new: Mapping[str, Mapping[str, Fact]]) -> dict[str, str]:
     """Matches a route's new sources with its old ones, and returns the old label of each by its new one, such as
     `source 2`.
 
     It prefers an equal source, then one with the same address, then the one at the same position.
     """
     pairs = list(product(new, old))
-    equal = [(place, origin) for place, origin in pairs if new[place] == old[origin]]
-    at_address = [(place, origin) for place, origin in pairs if _address_of(new[place]) == _address_of(old[origin])]
+    equal = [(place, predecessor) for place, predecessor in pairs if new[place] == old[predecessor]]
+    at_address = [
+        (place, predecessor) for place, predecessor in pairs if _address_of(new[place]) == _address_of(old[predecessor])
+    ]
     in_place = [(place, place) for place in new] if len(old) == len(new) else []
-    origins: dict[str, str] = {}
-    for place, origin in (*equal, *at_address, *in_place):
-        if origin not in origins.values():
-            origins.setdefault(place, origin)
-    return origins
+    predecessors: dict[str, str] = {}
+    for place, predecessor in (*equal, *at_address, *in_place):
+        if predecessor not in predecessors.values():
+            predecessors.setdefault(place, predecessor)
+    return predecessors
 
 
 def _address_of(source: Mapping[str, Fact]) -> tuple[str, Fact]:

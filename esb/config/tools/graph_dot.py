@@ -18,8 +18,8 @@ def format_dot(config: Config, graph: Graph, system_map: SystemMap) -> str:
 
 
 def _dot_lines(config: Config, graph: Graph, system_map: SystemMap) -> Iterator[str]:
-    origins = {links.name: _list_origins(links, config, system_map) for links in graph.routes}
-    drawn = {node for nodes in origins.values() for node in nodes}
+    feeders = {links.name: _list_feeders(links, config, system_map) for links in graph.routes}
+    drawn = {node for nodes in feeders.values() for node in nodes}
     for end in graph.systems:
         side = end.kind.partition(" ")[0]
         node = _node(side, end.name)
@@ -32,10 +32,10 @@ def _dot_lines(config: Config, graph: Graph, system_map: SystemMap) -> Iterator[
     for contract in graph.contracts:
         yield f"{_quote('contract', contract)} [shape = note, label = {_quote(contract)}]"
     for links in graph.routes:
-        yield from _draw_route(links, origins[links.name])
+        yield from _draw_route(links, feeders[links.name])
 
 
-def _list_origins(links: RouteLinks, config: Config, system_map: SystemMap) -> list[str]:
+def _list_feeders(links: RouteLinks, config: Config, system_map: SystemMap) -> list[str]:
     """The nodes that a route reads. A queue that other routes fill appears only as their target."""
     sources = config.routes[links.name].sources
     joins = [join for join in system_map.joins if links.name in join.readers]
@@ -66,12 +66,12 @@ def _draw_end(node: str, end: System) -> Iterator[str]:
     yield from (f"{node} -> {_quote('to', name)} [style = dashed]" for name in end.members)
 
 
-def _draw_route(links: RouteLinks, origins: Sequence[str]) -> Iterator[str]:
+def _draw_route(links: RouteLinks, feeders: Sequence[str]) -> Iterator[str]:
     route = _quote("route", links.name)
     review = links.review_by and f"review by {links.review_by}"
     label = _quote(links.name, links.about, links.owner, links.contact, links.runbook, review, separator=LINE_BREAK)
     yield f"{route} [shape = ellipse, label = {label}]"
-    yield from (f"{origin} -> {route}" for origin in origins)
+    yield from (f"{feeder} -> {route}" for feeder in feeders)
     yield from (f"{_quote('contract', name)} -> {route} [style = dotted]" for name in links.contracts)
     for end, cases in links.to.items():
         yield f"{route} -> {_node('to', end)}" + (f" [label = {_quote(*cases, separator=', ')}]" if cases else "")

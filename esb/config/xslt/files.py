@@ -24,12 +24,12 @@ class XmlFiles:
         self.paths: dict[Path, None] = {}
         """The files that were read, in that order."""
 
-    def find(self, reference: str, origin: Path) -> Path:
-        """The file that a reference in the file `origin` names. Raises ValueError when it is missing or not allowed."""
-        path = (origin.parent / unquote(reference.removeprefix("file://"))).resolve()
+    def find(self, reference: str, referrer: Path) -> Path:
+        """The file that a reference in `referrer` names. Raises ValueError when it is missing or not allowed."""
+        path = (referrer.parent / unquote(reference.removeprefix("file://"))).resolve()
         if not any(path.is_relative_to((self.folder / name).resolve()) for name in self._allowed) or not path.is_file():
             places = " or ".join(f"{name}/" for name in self._allowed)
-            raise ValueError(f"{origin.name} refers to {one_line(reference, 80)}, which is not in {places}")
+            raise ValueError(f"{referrer.name} refers to {one_line(reference, 80)}, which is not in {places}")
         return path
 
     def parse(self, path: Path) -> Any:

@@ -33,7 +33,7 @@ from esb.engine.delivery.hidden_values import (
     masked_words,
     may_repeat_values,
     with_deliveries,
-    without_origin,
+    without_ancestor,
 )
 from esb.engine.delivery.lane_context import DeliveryCounters, LaneContext
 from esb.engine.delivery.occupancy import Occupancy, Wait, wait_for_age
@@ -479,7 +479,7 @@ class FailureWriter:
         try:
             message_mask = await hidden.read(mask, failed)
         finally:
-            self._message_mask = message_mask or without_origin(mask, failed)
+            self._message_mask = message_mask or without_ancestor(mask, failed)
             try:
                 record()
             finally:

@@ -64,7 +64,7 @@ def with_deliveries(mask: Mask, rows: Sequence[StoredDelivery]) -> Mask:
     return mask
 
 
-def without_origin(mask: Mask, rows: Sequence[StoredDelivery]) -> Mask:
+def without_ancestor(mask: Mask, rows: Sequence[StoredDelivery]) -> Mask:
     """Extends a mask for deliveries whose message cannot be searched.
 
     If the configuration hides fields, any quoted text, placeholder or value of their content counts as hidden.
@@ -113,7 +113,7 @@ class HiddenValues:
             if len(messages) == len(uids) + len(roots) and all(row.size <= MAX_SEARCHED_BYTES for row in rows):
                 files = {row.body_file for row in rows if row.content is None and row.body_file}
                 return await asyncio.to_thread(self._search, mask, messages, files)
-        return without_origin(mask, rows)
+        return without_ancestor(mask, rows)
 
     async def _find(self, uids: set[str], rows: Sequence[StoredDelivery]) -> list[Searched]:
         """Returns the messages with these ids that can be searched: from the requests in memory, or from the store."""
@@ -181,9 +181,9 @@ def _find_unsaved(rows: Sequence[StoredDelivery]) -> dict[str, Searched]:
     """Returns the messages in memory that these deliveries come from, by their ids, unless they are too large."""
     found = {}
     for row in rows:
-        for new in row.unsaved_origins:
+        for new in row.unsaved_ancestors:
             if new.body.size <= MAX_SEARCHED_BYTES:
-                root = None if new.made == "source" else row.unsaved_origins[-1].uid
+                root = None if new.made == "source" else row.unsaved_ancestors[-1].uid
                 found[new.uid] = Searched(
                     route=new.route,
                     made=new.made,

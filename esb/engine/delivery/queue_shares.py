@@ -13,7 +13,7 @@ from itertools import batched, chain, zip_longest
 from typing import Final
 
 from esb.clock import Clock, wait_for_event
-from esb.engine.store.outbox.engine_queries import read_due_numbers, read_origins
+from esb.engine.store.outbox.engine_queries import read_due_numbers, read_shares
 from esb.engine.store.store import Store
 
 ROUND_S: Final = 0.2
@@ -21,7 +21,7 @@ ROUND_S: Final = 0.2
 ROUND_S_PER_ROW: Final = 5e-6
 """A round looks at the number of each due row, so a long backlog gets fewer rounds."""
 MAX_ROUND_ROWS: Final = 1000
-ORIGINS_PER_READ: Final = 5000
+SHARES_PER_READ: Final = 5000
 """Other targets use the store and the event loop between two reads."""
 
 
@@ -108,7 +108,7 @@ class QueueShares:
         known = self._shares
         current: dict[int, str] = {}
         queues: defaultdict[str, list[int]] = defaultdict(list)
-        for numbers in batched(due, ORIGINS_PER_READ, strict=False):
+        for numbers in batched(due, SHARES_PER_READ, strict=False):
             if unknown := [number for number in numbers if number not in known]:
                 known |= await self._store.read(self._read_shares, unknown)
             else:
@@ -122,7 +122,7 @@ class QueueShares:
 
     def _read_shares(self, db: sqlite3.Connection, numbers: Sequence[int]) -> dict[int, str]:
         shares = {}
-        for number, route, values in read_origins(db, numbers, with_values=self.server_of is not None):
+        for number, route, values in read_shares(db, numbers, with_values=self.server_of is not None):
             partner = route if route in self._store.backlog.partners else ""
             server = "" if self.server_of is None else self.server_of(values)
             shares[number] = sys.intern(f"{partner} {server}")

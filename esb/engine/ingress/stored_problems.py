@@ -67,8 +67,8 @@ def acknowledge_problem(transaction: Transaction, name: str, action: OperatorAct
     return True
 
 
-def _id_of(origin: tuple[str, str], key: str) -> str:
-    return hashlib.sha256(repr((origin, key)).encode()).hexdigest()[:16]
+def _id_of(reporter: tuple[str, str], key: str) -> str:
+    return hashlib.sha256(repr((reporter, key)).encode()).hexdigest()[:16]
 
 
 class StoredProblems(SourceProblems):
@@ -77,16 +77,16 @@ class StoredProblems(SourceProblems):
     def __init__(self, store: Store, clock: Clock, source: str, adapter: str) -> None:
         self._store = store
         self._clock = clock
-        self._origin = (source, adapter)
+        self._reporter = (source, adapter)
 
     async def list_keys(self) -> Sequence[str]:
         problems = await self._store.read(read_problems)
-        return [problem.key for problem in problems if (problem.source, problem.adapter) == self._origin]
+        return [problem.key for problem in problems if (problem.source, problem.adapter) == self._reporter]
 
     async def report(self, key: str, state: str, title: str, reason: str) -> None:
-        source, adapter = self._origin
+        source, adapter = self._reporter
         problem = StoredProblem(
-            id=_id_of(self._origin, key),
+            id=_id_of(self._reporter, key),
             source=source,
             adapter=adapter,
             key=key,
@@ -98,7 +98,7 @@ class StoredProblems(SourceProblems):
         await self._store.write(lambda transaction: save_problems(transaction, found=[problem], ended=()))
 
     async def end(self, key: str) -> None:
-        problem_id = _id_of(self._origin, key)
+        problem_id = _id_of(self._reporter, key)
         saved = await self._store.sources.checkpoint(_OWNER, problem_id)
         if saved is not None:
             await self._store.write(lambda transaction: cursor_table.delete(transaction.db, _OWNER, problem_id))

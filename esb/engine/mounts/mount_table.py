@@ -26,7 +26,7 @@ class Mount(Struct, frozen=True):
     kind: str
 
 
-class MountOrigin(Struct, frozen=True):
+class MountSource(Struct, frozen=True):
     """The device of a mount, and the folder of that device which it shows. A mount `is_inherited` if it follows a
     mount of another namespace, as all mounts of the machine do in a service of systemd."""
 
@@ -36,10 +36,10 @@ class MountOrigin(Struct, frozen=True):
 
 
 class MountTable(Struct, frozen=True):
-    """The mounts of a process: the topmost one at each mount point, and its origin."""
+    """The mounts of a process: the topmost one at each mount point, and its source."""
 
     mounts: Mapping[Path, Mount]
-    origins: Mapping[Path, MountOrigin] = {}
+    sources: Mapping[Path, MountSource] = {}
 
     def find(self, folder: Path) -> Mount:
         """The mount on which a folder is, or would be created. Follows links, and so blocks."""
@@ -62,14 +62,14 @@ class _Line(Struct, frozen=True):
 
     id: str
     parent: str
-    origin: MountOrigin
+    source: MountSource
     mount: Mount
 
     def repeats(self, parent: _Line) -> bool:
         """Whether it binds a folder onto itself, as systemd does for `ReadWritePaths`."""
-        if self.origin.device != parent.origin.device or not self.mount.point.is_relative_to(parent.mount.point):
+        if self.source.device != parent.source.device or not self.mount.point.is_relative_to(parent.mount.point):
             return False
-        return self.origin.root == parent.origin.root / self.mount.point.relative_to(parent.mount.point)
+        return self.source.root == parent.source.root / self.mount.point.relative_to(parent.mount.point)
 
 
 def read_mounts() -> MountTable:
@@ -85,13 +85,13 @@ def parse_mounts(text: str) -> MountTable:
     """Parses the text of `mountinfo`."""
     lines = {line.id: line for line in map(_parse_line, filter(None, text.split("\n")))}
     mounts: dict[Path, Mount] = {}
-    origins: dict[Path, MountOrigin] = {}
+    sources: dict[Path, MountSource] = {}
     for line in sorted(lines.values(), key=lambda item: _count_parents(item, lines)):
         parent = lines.get(line.parent, line)
         if parent is line or not line.repeats(parent):
             mounts[line.mount.point] = line.mount
-            origins[line.mount.point] = line.origin
-    return MountTable(mounts, origins)
+            sources[line.mount.point] = line.source
+    return MountTable(mounts, sources)
 
 
 def _count_parents(line: _Line, lines: Mapping[str, _Line]) -> int:
@@ -109,8 +109,8 @@ def _parse_line(text: str) -> _Line:
     left, _, right = text.partition(" - ")
     number, parent, device, root, point, *options = left.split(" ")
     mount = Mount(_unescape(point), kind=right.partition(" ")[0])
-    origin = MountOrigin(device, _unescape(root), is_inherited=any(item.startswith("master:") for item in options))
-    return _Line(id=number, parent=parent, origin=origin, mount=mount)
+    source = MountSource(device, _unescape(root), is_inherited=any(item.startswith("master:") for item in options))
+    return _Line(id=number, parent=parent, source=source, mount=mount)
 
 
 def _unescape(text: str) -> Path:

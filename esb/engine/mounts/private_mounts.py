@@ -77,7 +77,7 @@ def read_bus_view(data: Path) -> MountView:
 
 def _find_private_tmp(table: MountTable) -> set[Path]:
     """Returns the mount points behind which systemd has put a folder of its own for this service."""
-    return {point for point, origin in table.origins.items() if origin.root.parent.name.startswith(PRIVATE_TMP_PREFIX)}
+    return {point for point, source in table.sources.items() if source.root.parent.name.startswith(PRIVATE_TMP_PREFIX)}
 
 
 def _find_own_tmpfs(table: MountTable, outside: MountTable | None) -> set[Path]:
@@ -85,17 +85,17 @@ def _find_own_tmpfs(table: MountTable, outside: MountTable | None) -> set[Path]:
 
     `outside` are the mounts of the process that has started it, or None if ProtectProc hides them. A container has
     another root than its starter, and its commands run within it."""
-    root = table.origins.get(ROOT)
+    root = table.sources.get(ROOT)
     if root is None:
         return set()
-    in_memory = {point: table.origins[point] for point, mount in table.mounts.items() if mount.kind == "tmpfs"}
+    in_memory = {point: table.sources[point] for point, mount in table.mounts.items() if mount.kind == "tmpfs"}
     if outside is None:
-        return {point for point, origin in in_memory.items() if root.is_inherited and not origin.is_inherited}
-    outer_root = outside.origins.get(ROOT)
+        return {point for point, source in in_memory.items() if root.is_inherited and not source.is_inherited}
+    outer_root = outside.sources.get(ROOT)
     if outer_root is None or (outer_root.device, outer_root.root) != (root.device, root.root):
         return set()
-    devices = {origin.device for origin in outside.origins.values()}
-    return {point for point, origin in in_memory.items() if origin.device not in devices}
+    devices = {source.device for source in outside.sources.values()}
+    return {point for point, source in in_memory.items() if source.device not in devices}
 
 
 def _read_table(process: int) -> MountTable | None:

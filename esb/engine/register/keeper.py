@@ -41,19 +41,19 @@ log = logging.getLogger("esb.sources")
 config_log = logging.getLogger("esb.config")
 
 
-async def name_parts(config: Config, read_group: Callable[[], Awaitable[Register]], origin: str = "") -> Register:
+async def name_parts(config: Config, read_group: Callable[[], Awaitable[Register]], rollback_to: str = "") -> Register:
     """Decides the stored names of a configuration's routes and targets, and returns their record without saving it.
     Raises StoreError.
 
     A node asks its group only when its own names change. So a node with an old file does not undo a rename.
     """
     known = await asyncio.to_thread(read_known, config)
-    named = await asyncio.to_thread(match_parts, known, config, origin)
+    named = await asyncio.to_thread(match_parts, known, config, rollback_to)
     if named == known:
         return named
     shared = merge(known, await read_group())
     shared = replace(shared, sources=known.sources)
-    return named if shared == known else await asyncio.to_thread(match_parts, shared, config, origin)
+    return named if shared == known else await asyncio.to_thread(match_parts, shared, config, rollback_to)
 
 
 class RegisterKeeper:
@@ -94,23 +94,23 @@ class RegisterKeeper:
                 raise
             self._current = register
 
-    async def bind(self, config: Config, origin: str = "") -> Config:
+    async def bind(self, config: Config, rollback_to: str = "") -> Config:
         """Returns the configuration with renamed routes and targets under the permanent names that the store uses.
 
-        It saves nothing. `match_parts` explains `origin`.
+        It saves nothing. `match_parts` explains `rollback_to`.
         """
-        return with_names(config, await self._name(config, origin))
+        return with_names(config, await self._name(config, rollback_to))
 
-    async def match(self, config: Config, origin: str = "") -> Register:
+    async def match(self, config: Config, rollback_to: str = "") -> Register:
         """Returns the stored names and source numbers that a configuration would get, and saves nothing."""
-        named = await self._name(config, origin)
+        named = await self._name(config, rollback_to)
         return await self._match_sources(with_names(config, named), named)
 
-    async def _name(self, config: Config, origin: str) -> Register:
+    async def _name(self, config: Config, rollback_to: str) -> Register:
         current = self._current
         if not current.has_renames and match_parts(current, config) == current:
             return current
-        return await name_parts(config, self._group.read, origin)
+        return await name_parts(config, self._group.read, rollback_to)
 
     async def _match_sources(self, config: Config, named: Register) -> Register:
         if match_config(self._current, config) == self._current:

@@ -32,17 +32,17 @@ UNION {cursor_table.ROUTES_WITH_VALUES}
 UNION SELECT scope, name FROM pause"""
 
 
-def bind_offline(config: Config, origin: str = "") -> Config:
+def bind_offline(config: Config, rollback_to: str = "") -> Config:
     """Returns the configuration as a bus would run it, with the numbers of its sources. Raises StoreError."""
-    register = match_offline(config, origin)
+    register = match_offline(config, rollback_to)
     return with_numbers(with_names(config, register), register)
 
 
-def match_offline(config: Config, origin: str = "") -> Register:
+def match_offline(config: Config, rollback_to: str = "") -> Register:
     """Returns the record of stored names and source numbers that a bus would have with this configuration. Raises
     StoreError.
     """
-    register = match_parts(read_known(config), config, origin)
+    register = match_parts(read_known(config), config, rollback_to)
     return match_config(register, with_names(config, register))
 
 
@@ -59,17 +59,17 @@ def _list_renamed(known: Namings) -> dict[str, str]:
     return {stored: naming.name for stored, naming in sorted(known.items()) if naming.name != stored}
 
 
-def match_parts(known: Register, config: Config, origin: str = "") -> Register:
+def match_parts(known: Register, config: Config, rollback_to: str = "") -> Register:
     """Decides under which names the store keeps the state of a configuration's routes and targets, so that a renamed
     one keeps its state.
 
-    It returns the updated record of these names, and reads the stores if there are renames. `origin` is the hash of the
-    configuration that a rollback goes to. It differs from the hash of `config` if the rollback keeps the current users
-    and keys.
+    It returns the updated record of these names, and reads the stores if there are renames. `rollback_to` is the hash
+    of the configuration that a rollback goes to. It differs from the hash of `config` if the rollback keeps the current
+    users and keys.
     """
     if config.bus.broker != "embedded":
         known = _trust_was(known, config)  # other nodes may have run under these names
-    earlier = _read_names(config, origin or config.hash) if known.has_renames else None
+    earlier = _read_names(config, rollback_to or config.hash) if known.has_renames else None
     return replace(
         known,
         routes=_match_kind("route", known.routes, config, earlier),

@@ -20,7 +20,7 @@ from esb.engine.routing.step_runner import PlanEnded, StepRunner
 from esb.engine.routing.target_turns import TargetTurns
 from esb.engine.store.outbox.rows import HELD_STATES
 from esb.engine.store.records import (
-    MessageOrigin,
+    MessageKind,
     NewBody,
     NewMessage,
 )
@@ -37,8 +37,8 @@ class Unplanned(Struct):
     message: Message
     """The message that is stored."""
     body: NewBody
-    made: MessageOrigin
-    """The origin of the message, such as a source or a split."""
+    made: MessageKind
+    """The kind of the message, such as a source or a split."""
     context: PlanContext
     messages: Sequence[Message] = ()
     """The result of the steps so far. It is empty until the message has entered its route."""

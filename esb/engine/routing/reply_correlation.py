@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from esb.clock import Clock
 from esb.config.specs.components import ReplySpec
 from esb.engine.store.outbox.rows import HELD_STATES, unpack_response
-from esb.engine.store.records import AWAITED_ORIGINS, MessageOrigin, NewDelivery, NewMessage
+from esb.engine.store.records import AWAITED_KINDS, MessageKind, NewDelivery, NewMessage
 from esb.engine.store.staged.stages import StageProgress
 from esb.errors import Invalid
 from esb.message.delivery_marks import RESPONSE_ROUTE_KEY
@@ -304,7 +304,7 @@ class SettledDelivery(Protocol):
     """A delivery with a committed outcome."""
 
     uid: str
-    made: MessageOrigin
+    made: MessageKind
     route: str
     target: str
 
@@ -313,7 +313,7 @@ def reply_spec_for(routes: Mapping[str, ReplySpec], row: SettledDelivery) -> Rep
     """The reply that a delivery may decide; None when no sender waits for it.
 
     A delivery of a message that was made of another one also counts for the sender of the original."""
-    if row.made in AWAITED_ORIGINS:
+    if row.made in AWAITED_KINDS:
         for awaited in routes.values():
             if awaited.kind == "from" and awaited.target == row.target:
                 return awaited

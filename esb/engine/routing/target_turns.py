@@ -9,7 +9,7 @@ from esb.engine.routing.compiled_route import CompiledRoute, target_line_of
 from esb.engine.routing.message_keys import fill_present_order_key
 from esb.engine.routing.plan_context import PlanContext
 from esb.engine.store.outbox.facts import LISTS_SUFFIX, Stage, is_target_line, lists_line, parts_line
-from esb.engine.store.records import MessageOrigin, Turn
+from esb.engine.store.records import MessageKind, Turn
 from esb.message.message import PROBE_HEADER, Message, MessageScope
 
 
@@ -44,7 +44,7 @@ class TargetTurns:
         self._is_sorted = bool(route.stops) and route.split_index is None  # its messages have no order before that step
 
     def find(
-        self, arrived: Message, made: MessageOrigin, context: PlanContext, *, stage: str, is_held: bool
+        self, arrived: Message, made: MessageKind, context: PlanContext, *, stage: str, is_held: bool
     ) -> Turn | None:
         """Returns the turn of a message, or None if it neither waits for others nor lets them wait.
 

@@ -91,16 +91,16 @@ async def find_correction(store: Store, row: OpenMessage, reader: PartReader, th
     """Compares a file with the faulty files of its folder, and returns how it corrects one of them. Raises MessageError
     when it is itself one of them, and an edit has moved the parts that are made already.
     """
-    origin = faulty_files.origin_of(row.route, row.source)
+    sender = faulty_files.sender_of(row.route, row.source)
     if row.parts_done:
         await _require_unmoved(store, row, reader, thread)
     head, sample = await thread.run(lambda: (reader.read_head(SAMPLE_BYTES), reader.read_rows(SAMPLE_ROWS)))
     now = store.clock.now()
-    returned = await store.read(faulty_files.find_by_reason, origin, head, now)
-    uids = returned or await store.read(faulty_files.find_by_rows, origin, sample.digests, now)
+    returned = await store.read(faulty_files.find_by_reason, sender, head, now)
+    uids = returned or await store.read(faulty_files.find_by_rows, sender, sample.digests, now)
     if not returned:
         name = file_name(row.source)
-        for uid in await store.read(faulty_files.find_by_name, origin, name, now):
+        for uid in await store.read(faulty_files.find_by_name, sender, name, now):
             if uid not in uids and await _examine(store, uid, partial(_may_match, sample=sample, name=name)):
                 uids.append(uid)
         uids = [uid for uid in uids if not await store.read(faulty_files.is_settled, uid)]

@@ -5,9 +5,9 @@ from functools import cache
 from itertools import islice
 from typing import Final
 
-from esb.engine.delivery.queue_shares import ORIGINS_PER_READ, ROUND_S, take_turns
+from esb.engine.delivery.queue_shares import ROUND_S, SHARES_PER_READ, take_turns
 from esb.engine.staged.stage_context import StageContext
-from esb.engine.store.staged.open_messages import read_open_origins
+from esb.engine.store.staged.open_messages import read_open_shares
 from esb.engine.store.staged.stages import OpenMessage
 from esb.groups import group_pairs
 
@@ -79,15 +79,15 @@ class PagesInTurns:
         shares: dict[int, str] = {}
         while True:
             after = next(reversed(shares), 0)
-            origins = await self._context.store.read(read_open_origins, ORIGINS_PER_READ, after)
-            shares |= {row: find_share(route, origin) for row, route, origin in origins}
-            if len(origins) < ORIGINS_PER_READ:
+            first_routes = await self._context.store.read(read_open_shares, SHARES_PER_READ, after)
+            shares |= {row: find_share(route, first_route) for row, route, first_route in first_routes}
+            if len(first_routes) < SHARES_PER_READ:
                 return shares
 
-    def _find_share(self, route: str, origin: str) -> str:
+    def _find_share(self, route: str, first_route: str) -> str:
         """Returns the partner of a message, or its route if it has no partner or must keep its place (R14)."""
         routes = [planner.route for planner in self._context.current_planners(route)]
         if any(one.list_targets for one in routes):
             return ""  # the lists for one target keep their order, also across routes
         is_ordered = any(one.is_ordered for one in routes)
-        return origin if origin in self._context.store.backlog.partners and not is_ordered else route
+        return first_route if first_route in self._context.store.backlog.partners and not is_ordered else route

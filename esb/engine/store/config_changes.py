@@ -13,7 +13,7 @@ from math import inf
 from typing import Final
 
 import msgspec
-from msgspec import Struct
+from msgspec import Struct, field
 
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite import cursor_table
@@ -116,14 +116,14 @@ def plan_hash(running: str, wanted: str, moved: Mapping[str, str], canary: str =
 
 class PlannedChange(Struct, frozen=True):
     """A change from one configuration to another, by their hashes ("" before the first), and where the deliveries of
-    removed targets go. `name` is the hash that operators see, if it differs. A rollback went to `origin`.
+    removed targets go. `name` is the hash that operators see, if it differs. A rollback went to `rollback_to`.
     An editor has changed only the `table`. `canary` is the digest of the files that a canary will start from."""
 
     before: str
     after: str
     moved: Mapping[str, str] = {}
     name: str = ""
-    origin: str = ""
+    rollback_to: str = field(default="", name="origin")
     table: str = ""
     canary: str = ""
 

@@ -15,7 +15,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.engine.store.outbox.accounting import EVIDENCE_BOOK, ORIGIN_ENTRIES, hour_of
+from esb.engine.store.outbox.accounting import EVIDENCE_BOOK, KIND_ENTRIES, hour_of
 from esb.engine.store.outbox.rows import PendingWrite, add_messages
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import NewBody, NewMessage
@@ -88,6 +88,6 @@ def _insert(transaction: Transaction, new: NewMessage, message_id: str) -> bool:
     pending_write = PendingWrite(None, None)
     add_messages(pending_write, (new,), transaction.numbers, transaction.now, parent=parent, root=root)
     transaction.insert([pending_write])
-    for entry in (ORIGIN_ENTRIES[new.made], "done"):
+    for entry in (KIND_ENTRIES[new.made], "done"):
         transaction.entries.add((EVIDENCE_BOOK, new.route, hour_of(new.accepted_at), entry))
     return True

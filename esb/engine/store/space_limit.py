@@ -15,7 +15,7 @@ from math import inf
 import msgspec
 
 from esb.engine.store import retention
-from esb.engine.store.outbox.accounting import ORIGIN_ENTRIES, PRUNED_PREFIX, hour_of
+from esb.engine.store.outbox.accounting import KIND_ENTRIES, PRUNED_PREFIX, hour_of
 from esb.engine.store.outbox.transaction import RunTransaction, Transaction
 from esb.engine.store.parts.registry import rows_of
 from esb.engine.store.reader import Readers
@@ -77,7 +77,7 @@ _SAMPLE = f"""SELECT coalesce(total(bytes) / sum(n), 0), coalesce(total(bare) / 
 """The mean bytes of a message or row. A file that was split would distort it. It is left out, and the body of each part
 counts twice."""
 _FIRST_BODY = f"SELECT accepted_at FROM message m WHERE route = ? AND {FINISHED_WITH_BODY} ORDER BY closed_at LIMIT 1"
-STORED_SINCE = f"""SELECT total(n * ((entry IN {tuple(ORIGIN_ENTRIES.values())}) - (entry GLOB '{PRUNED_PREFIX}*')))
+STORED_SINCE = f"""SELECT total(n * ((entry IN {tuple(KIND_ENTRIES.values())}) - (entry GLOB '{PRUNED_PREFIX}*')))
 FROM account WHERE book = 'messages' AND name = ? AND hour >= ?"""
 
 

@@ -1,4 +1,4 @@
-"""Messages that are sent before they are saved. Their origin keeps them meanwhile: a queue until it has the
+"""Messages that are sent before they are saved. Their source keeps them meanwhile: a queue until it has the
 acknowledgement, a split message until its position is committed. So a message that all its targets have needs no rows.
 Outcomes wait here until their chunk is committed."""
 

@@ -151,7 +151,7 @@ class UnstoredRequest:
         row = due_delivery(self._numbers.next_delivery(), 0, planned, new, new.body or planned.body, 0, False)
         row.is_recorded = self.is_recorded
         if self.is_recorded:
-            row.unsaved_origins = (planned, self.accepted)
+            row.unsaved_ancestors = (planned, self.accepted)
         item = UnstoredDelivery(
             new, row, request, self._outbound, self.changed, new.state, new.reason, row.order_key is not None
         )

@@ -100,7 +100,7 @@ class ExpressionCompiler:
         self.namespace: dict[str, Any] = dict(_NAMESPACE)
         self.module_lines: list[GeneratedLine] = []
         self.locals: dict[str, str] = {}
-        self.origins: dict[str, repeated.Names] = {}
+        self.paths: dict[str, repeated.Names] = {}
         """The path that the value of a variable comes from, by its Python name."""
         self.body_fields: frozenset[str] = frozenset()
         self.missing_depth: int | None = None

@@ -31,7 +31,7 @@ def compile_macro(compiler: MacroCompiler, node: Macro) -> str:
 def _bind(compiler: MacroCompiler, node: Macro) -> str:
     variable = compiler.new_name("v")
     compiler.add_line(f"{variable} = {compiler.value(node.operand)}")
-    compiler.origins[variable] = repeated.origin(node.operand, repeated.known_origins(compiler))
+    compiler.paths[variable] = repeated.path_of(node.operand, repeated.known_paths(compiler))
     with compiler.bound({node.variables[0]: variable}):
         return compiler.value(node.arguments[0])
 
@@ -42,7 +42,7 @@ def _opt_map(compiler: MacroCompiler, node: Macro) -> str:
     operand = compiler.assign(f"require_optional({compiler.value(node.operand)})", node.operand)
     with compiler.indented(f"if {operand}.has_value:"):
         compiler.add_line(f"{variable} = {operand}.value")
-        compiler.origins[variable] = repeated.origin(node.operand, repeated.known_origins(compiler))
+        compiler.paths[variable] = repeated.path_of(node.operand, repeated.known_paths(compiler))
         with compiler.bound({node.variables[0]: variable}):
             value = compiler.value(node.arguments[0])
         made = f"Optional(True, {value})" if node.name == "optMap" else f"require_optional({value})"
@@ -66,9 +66,9 @@ def _loop_head(compiler: MacroCompiler, node: Macro) -> tuple[str, dict[str, str
         operand = repeated.listed(compiler, node.operand, may_be_absent=node.name != "all", **use)
     repeated.refuse_several(compiler, node.operand, "None")
     items = compiler.assign(f"{items_function}({operand}, {compiler.meter()})", node.operand)
-    item_names = repeated.item_origin(node.operand, repeated.known_origins(compiler))
+    item_names = repeated.item_path_of(node.operand, repeated.known_paths(compiler))
     is_of_map = node.name == "transformMap" and item_names
-    compiler.origins[names[node.variables[-1]]] = (*item_names[:-1], "") if is_of_map else item_names
+    compiler.paths[names[node.variables[-1]]] = (*item_names[:-1], "") if is_of_map else item_names
     return f"for {', '.join(names.values())} in {items}:", names, operand
 
 

@@ -221,10 +221,10 @@ class Catalog:
 
     def _draw(self, route: RouteSpec, links: RouteLinks) -> Picture:
         callers = [f"route {name}" for name in self._senders.get(f"route:{route.name}", ())]
-        origins = [
+        feeders = [
             without_logins(text).replace("topic:", "topic ").partition(" ") for text in (*links.sources, *callers)
         ]
-        sources = [Box(f"from {n}", "source", kind, about, ["route"]) for n, (kind, _, about) in enumerate(origins)]
+        sources = [Box(f"from {n}", "source", kind, about, ["route"]) for n, (kind, _, about) in enumerate(feeders)]
         cases = [
             Box(
                 f"case {case.name}",

@@ -101,7 +101,7 @@ async def _plan_rollback(bus: Bus, request: EarlierOfNodesRequest) -> NodeChange
     tried = await roll_back(bus, request.get("table", ""), action, dry=True, restore=request.get("restore", ()))
     if tried.plan.after == tried.plan.before:
         return {"state": "unchanged", "wanted": tried.shared_hash}
-    return {"state": "ready", "wanted": tried.shared_hash, "hash": tried.plan.origin}
+    return {"state": "ready", "wanted": tried.shared_hash, "hash": tried.plan.rollback_to}
 
 
 async def _change(control: ControlBus, request: ChangeNodesRequest, planned: str) -> NodeChange:

@@ -206,13 +206,13 @@ class FieldChooser:
         value = wanted.distinct[0]
         source = self.scope.source.name
         codes = find_code_sources(wanted, self.scope)
-        is_constant = len(wanted.distinct) == 1 and not _is_of_one_document(wanted) and not self._has_origin(wanted)
+        is_constant = len(wanted.distinct) == 1 and not _is_of_one_document(wanted) and not self._has_source(wanted)
         if is_constant and len(wanted.filled) == len(wanted.values):
             doubt = f"{show(value)} is not in {source}, so taken for a constant"
             return MapRule((literal(value),), doubt, value, codes)
         return MapGap(f"no rule gives {', '.join(map(show, wanted.distinct[:3]))} from {source}", codes)
 
-    def _has_origin(self, wanted: Wanted) -> bool:
+    def _has_source(self, wanted: Wanted) -> bool:
         """Whether a source field seems to determine the only wanted value, which then is no constant.
 
         Such a field has the same name, or contains the value's number.

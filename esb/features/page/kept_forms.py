@@ -44,8 +44,8 @@ class KeptForms:
     def keep_for_sign_in(self, form: PostedForm) -> None:
         """Keeps a form until its page or the overview is opened. A link of `esb page` leads to the overview."""
         token = self.keep(form).token
-        for page in (form.origin.page, "/"):
-            self._unshown.put((form.origin.login, page), token)
+        for page in (form.context.page, "/"):
+            self._unshown.put((form.context.login, page), token)
 
     def take_unshown(self, login: str, page: str) -> KeptForm | None:
         """Returns the form that waits for this login at this address, once."""

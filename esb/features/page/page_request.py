@@ -18,7 +18,7 @@ from esb.admin.endpoints import NO_PREVIEW, find_endpoint
 from esb.admin.messages.message_words import describe_later
 from esb.errors import EsbError
 from esb.features.page.kept_forms import KeptForm
-from esb.features.page.posted_form import FormOrigin, PostedForm
+from esb.features.page.posted_form import FormContext, PostedForm
 from esb.features.page.rendering import render
 from esb.groups import group_by
 
@@ -157,13 +157,13 @@ class PageRequest:
         """All values of each text field of the posted form."""
         return self.posted.fields
 
-    def describe_origin(self, label: str) -> str:
+    def encode_context(self, label: str) -> str:
         """Returns the value of the hidden field that leads from a form back to its page.
 
         `label` is the text of the form's button.
         """
-        page = self.posted.origin.page if self.request.method == "POST" else self.request.raw_path
-        return FormOrigin(page, label, self.login).encode()
+        page = self.posted.context.page if self.request.method == "POST" else self.request.raw_path
+        return FormContext(page, label, self.login).encode()
 
     def render(self, template: str, /, *, http_status: int = 200, **values: Any) -> web.Response:
         """Renders a template as the response, with the notice that waits for this browser."""

@@ -17,7 +17,7 @@ from esb.groups import group_pairs
 
 ONCE_FIELD: Final = "once"
 """A random token for each view of a page, by which a repeat of a form is known."""
-ORIGIN_FIELD: Final = "origin"
+CONTEXT_FIELD: Final = "origin"
 _TYPED_FIELDS: Final = {
     "text": "Text",
     "body": "Message",
@@ -29,7 +29,7 @@ _TYPED_FIELDS: Final = {
 """The labels of the fields with free text, by their names. No password is among them."""
 
 
-class FormOrigin(Struct, frozen=True):
+class FormContext(Struct, frozen=True):
     """The address of the page that has a form, the text of its button, and the mark of the login that saw it."""
 
     page: str = ""
@@ -68,14 +68,14 @@ class PostedForm(Struct, frozen=True):
         return self.fields.get(name, [""])[0]
 
     @property
-    def origin(self) -> FormOrigin:
+    def context(self) -> FormContext:
         """The page and the button that the form came from, as the browser states them.
 
         An address that is no page of this site is left out.
         """
-        given = dict(parse_qsl(self.first(ORIGIN_FIELD)))
+        given = dict(parse_qsl(self.first(CONTEXT_FIELD)))
         page = given.get("page", "")
-        return FormOrigin(page if is_page_address(page) else "", given.get("label", ""), given.get("login", ""))
+        return FormContext(page if is_page_address(page) else "", given.get("label", ""), given.get("login", ""))
 
     def list_typed(self) -> list[TypedField]:
         """The fields with free text. Beside the cells of a row, `text` is the unchanged body around them."""

@@ -77,7 +77,7 @@ class PageServer:
         is_form = page_request.request.method == "POST"
         retry_s = RETRY_S if refused.status == 503 and not is_form else 0
         form = page_request.posted
-        is_own = bool(form.origin.page) and form.origin.login == page_request.login
+        is_own = bool(form.context.page) and form.context.login == page_request.login
         offered = self._kept.keep(form) if is_own and may_repeat else KeptForm(form)
         page_request.is_live = False
         response = page_request.render(
@@ -86,7 +86,7 @@ class PageServer:
             heading=heading or _HEADINGS.get(refused.status, "Not done" if is_form else "Not possible"),
             error=refused,
             offered=offered if is_own else None,
-            back=form.origin.page,
+            back=form.context.page,
             retry_s=retry_s,
         )
         if retry_s:
@@ -97,9 +97,9 @@ class PageServer:
         """Keeps the form of a browser whose session has ended. Returns the address of its page, or else ""."""
         with suppress(BadRequest, web.HTTPRequestEntityTooLarge):
             form = self._kept.complete(await read_posted(request.clone(client_max_size=MAX_UNSIGNED_BYTES)))
-            if form.origin.page and form.origin.login:
+            if form.context.page and form.context.login:
                 self._kept.keep_for_sign_in(form)
-                return form.origin.page
+                return form.context.page
         return ""
 
     async def show_refusal(self, request: web.Request, status: int, problem: Mapping[str, Any]) -> web.Response:

@@ -64,7 +64,7 @@ def list_events(journeys: Sequence[TracedMessage]) -> list[TimelineEvent]:
 def _message_events(item: TracedMessage) -> Iterator[TimelineEvent]:
     place = {"message": item["id"], "route": item["route"], "node": item["node"]}
     taken = "; ".join(f"case {case['case']}: {format_case(case)}" for case in item["cases"] if case["true"])
-    yield TimelineEvent(at=to_seconds(item["accepted"]), tone="info", title=_origin(item), detail=taken, **place)
+    yield TimelineEvent(at=to_seconds(item["accepted"]), tone="info", title=_arrival_title(item), detail=taken, **place)
     for part in left_out_parts(item):
         yield TimelineEvent(at=to_seconds(item["accepted"]), tone="info", title="Left out", detail=part, **place)
     actions = item["actions"]
@@ -95,7 +95,7 @@ def _message_events(item: TracedMessage) -> Iterator[TimelineEvent]:
         yield from _delivery_events(delivery, {**place, "tag": tag})
 
 
-def _origin(item: TracedMessage) -> str:
+def _arrival_title(item: TracedMessage) -> str:
     """Returns the title of the first event of a message, which says where it came from."""
     if item["made"] == "part":
         return (format_place(item["trace"]) or f"row {item['part']}").capitalize()
@@ -106,10 +106,10 @@ def _origin(item: TracedMessage) -> str:
     return f"Received {received_name(item['source'])}".strip()
 
 
-def _delivery_events(delivery: DeliveryDetails, origin: Mapping[str, str]) -> Iterator[TimelineEvent]:
+def _delivery_events(delivery: DeliveryDetails, of_message: Mapping[str, str]) -> Iterator[TimelineEvent]:
     target = delivery["target"]
     state = delivery["state"]
-    place = {**origin, "target": target}
+    place = {**of_message, "target": target}
     for attempt in delivery["history"]:
         texts = [text for key, text in attempt["said"].items() if key not in (CIRCUIT_OPEN, RETRY_AFTER)]
         detail = " ".join([f"{format_failure(attempt, target)}:", *texts])

@@ -250,8 +250,8 @@ async def describe_trial(
     """Describes the dry run of one replayed item with the outputs that it would send, masked as the caller may see
     them.
     """
-    if trial.origin:
-        redactor = await redactor_for(control, redactor, trial.origin)
+    if trial.ancestor:
+        redactor = await redactor_for(control, redactor, trial.ancestor)
     redactor = await redactor_for(control, redactor, trial.id)
     redactor = redactor.with_body(trial.edited_body)
     builders = RequestBuilders(control.require_bus().services)

@@ -296,7 +296,7 @@ class Resending(ReplayJob):
         control = self._control
         # New rows of a lookup make a new configuration with the same name.
         if not self._request["through"].startswith("plan:") and self._planning.config is not self._bus.config:
-            self._planning = replace(self._planning, config=self._bus.config, origins={})
+            self._planning = replace(self._planning, config=self._bus.config, ancestors={})
         trials = await try_items(control, self._planning, items)
         ready = [trial for trial in await self._leave_changed(items, trials) if trial.is_sent]
         if self._guard is not None:  # this also reads the newer values before the transaction

@@ -16,7 +16,7 @@ from esb.admin.serializers import format_time
 from esb.config.contracts.versions import version_sunsets
 from esb.config.hidden_rows import hide_rows
 from esb.engine.ingress.source_runner import sources_of
-from esb.engine.store.outbox.accounting import CLOSED_STATES, ENDED_STATES, ORIGIN_ENTRIES, PLANNED_ENTRIES
+from esb.engine.store.outbox.accounting import CLOSED_STATES, ENDED_STATES, KIND_ENTRIES, PLANNED_ENTRIES
 from esb.engine.store.staged.key_owners import is_owner_target
 from esb.errors import StoreError
 from esb.features.alerts.records import MAX_RESOLVED, AlertIncident, read_incidents
@@ -251,7 +251,7 @@ def _cause_json(item: Cause, names: frozenset[str]) -> CauseJson:
 
 
 def _route_json(name: str, entries: Counter[str]) -> RouteReport:
-    came = sum(entries[entry] for entry in ORIGIN_ENTRIES.values())
+    came = sum(entries[entry] for entry in KIND_ENTRIES.values())
     return {
         "name": name,
         "made": came - entries["accepted"],

@@ -134,8 +134,8 @@ def _count_entries(
             routes[name][REFUSED] += count
     for book, name, state, count in (*entries, *stored_probes):
         if book in probed:
-            counts, origin = probed[book]
-            counts[name].subtract({origin: count, state: count})
+            counts, arrival = probed[book]
+            counts[name].subtract({arrival: count, state: count})
     return routes, targets
 
 

@@ -46,9 +46,9 @@ _MIN_CHARS_IN_WORD: Final = 8
 _REST_OF_WORD: Final = re.compile(r"[\w+/=]*", re.ASCII)
 _MAX_SEARCHED_HEADS: Final = 100
 
-Origin = tuple[str, str]
+NamedValue = tuple[str, str]
 """The name of a hidden field, and its value."""
-Hit = tuple[int, int, Origin]
+Hit = tuple[int, int, NamedValue]
 
 _WORD: Final = re.compile(r"@?[\w:-]+")
 _OWN_FIELD: Final = re.compile(rf"(?<![\w.])(?:source\.(?:{'|'.join(sorted(SOURCE_FACTS))})|message\.\w+)\b")
@@ -97,29 +97,33 @@ class KnownValues:
     """Finds the values of hidden fields outside of their fields, in any case and encoding. The time of a search grows
     with the text, not with the number of values."""
 
-    def __init__(self, origins: Mapping[str, Origin] = {}) -> None:
-        self._origins = origins
+    def __init__(self, named_values: Mapping[str, NamedValue] = {}) -> None:
+        self._named_values = named_values
         self._lengths: dict[str, set[int]] = {}
         self._long: dict[str, list[str]] = {}
-        for text in sorted(origins):
+        for text in sorted(named_values):
             self._lengths.setdefault(text[:MIN_VALUE_CHARS], set()).add(len(text))
             if len(text) > MIN_CUT_CHARS:
                 self._long.setdefault(text[:MIN_CUT_CHARS], []).append(text)
 
-    def with_values(self, origins: Iterable[Origin]) -> KnownValues:
+    def with_values(self, named_values: Iterable[NamedValue]) -> KnownValues:
         """Returns a search for these values and for further ones, each of at least `MIN_VALUE_CHARS` characters."""
-        more = {_fold(text): origin for origin in origins for text in (origin[1], origin[1].upper())}
-        return self if more.keys() <= self._origins.keys() else KnownValues({**more, **self._origins})
+        more = {
+            _fold(text): named_value
+            for named_value in named_values
+            for text in (named_value[1], named_value[1].upper())
+        }
+        return self if more.keys() <= self._named_values.keys() else KnownValues({**more, **self._named_values})
 
     def replace(self, text: str, alias: Callable[[str, str], str]) -> str:
         """The text with the alias of each value in its place. Base64 that contains a value is replaced as a whole."""
-        if not self._origins:
+        if not self._named_values:
             return text
         pieces = []
         done = 0
-        for start, end, origin in sorted(find_encoded(text, self._find_plain), key=lambda hit: (hit[0], -hit[1])):
+        for start, end, named_value in sorted(find_encoded(text, self._find_plain), key=lambda hit: (hit[0], -hit[1])):
             if start >= done:
-                pieces += [text[done:start], alias(*origin)]
+                pieces += [text[done:start], alias(*named_value)]
             if end > done:
                 rest = _REST_OF_WORD.match(text, end) if end - start >= MAX_WORD_CHARS else None
                 done = end if rest is None else rest.end()
@@ -130,18 +134,18 @@ class KnownValues:
         for start in self._starts(text):
             for length in self._lengths[text[start : start + MIN_VALUE_CHARS]]:
                 end = start + length
-                origin = None if end > len(text) else self._origins.get(text[start:end])
-                if origin is None:
+                named_value = None if end > len(text) else self._named_values.get(text[start:end])
+                if named_value is None:
                     continue
                 if length >= _MIN_CHARS_IN_WORD or not (
                     text[start - 1 : start].isalnum() or text[end : end + 1].isalnum()
                 ):
-                    yield start, end, origin
+                    yield start, end, named_value
             if values := self._long.get(text[start : start + MIN_CUT_CHARS]):
                 length, value = _most_similar(values, text[start : start + MAX_WORD_CHARS])
                 end = start + length
                 if length >= 2 * MIN_CUT_CHARS or end == len(text) or text.startswith("...", end):
-                    yield start, end, self._origins[value]
+                    yield start, end, self._named_values[value]
 
     def _starts(self, text: str) -> Iterator[int]:
         """The positions at which a value may begin."""
@@ -226,14 +230,14 @@ class Mask:
         """A mask that also hides the values of these bodies' hidden fields wherever a target's response, an error or
         another body repeats them. A body is bytes, a text or a tree; `source` has the fields that a source recorded."""
         content = {name: value for name, value in source.items() if name not in SOURCE_FACTS}
-        return self._with_origins(self._find_origins([*bodies, content], _MAX_NESTING))
+        return self._with_named_values(self._find_named_values([*bodies, content], _MAX_NESTING))
 
     def with_placeholders(self, values: Mapping[str, str], route: str = "", *, all_hidden: bool = False) -> Mask:
         """Returns a mask that also hides the values of a target's placeholders whose expressions name a hidden
         field.
         """
         fields = {expression: self.hidden_field_in(expression, route) for expression in values}
-        return self._with_origins(
+        return self._with_named_values(
             (field or "", text)
             for expression, field in fields.items()
             if field or all_hidden
@@ -245,7 +249,7 @@ class Mask:
         values.
         """
         texts = (text for body in bodies for text in _BETWEEN_VALUES.split(shorten_words(searchable_text(body))))
-        return self._with_origins(("", unescape(text)) for text in texts)
+        return self._with_named_values(("", unescape(text)) for text in texts)
 
     def with_secrets(self, secrets: Secrets | None) -> Mask:
         """A mask that hides these secrets in place of its own."""
@@ -259,18 +263,18 @@ class Mask:
         mask._hides_quoted = True
         return mask
 
-    def _with_origins(self, origins: Iterable[Origin]) -> Mask:
+    def _with_named_values(self, named_values: Iterable[NamedValue]) -> Mask:
         shortest = MIN_VALUE_CHARS if self._hide or self._protected else MIN_SECRET_CHARS
         mask = copy(self)
         mask._known = self._known.with_values(
             (name, leaf)
-            for name, value in origins
+            for name, value in named_values
             for leaf in _leaf_texts(value)
             if len(leaf) >= shortest and leaf not in ("true", "false", "null") and not _ALIAS.fullmatch(leaf)
         )
         return mask
 
-    def _find_origins(self, tree: Any, nesting: int) -> Iterator[tuple[str, Any]]:
+    def _find_named_values(self, tree: Any, nesting: int) -> Iterator[tuple[str, Any]]:
         """Yields the name and the value of each field of a tree that must be masked, also in documents that are
         embedded in its strings.
         """

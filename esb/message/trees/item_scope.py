@@ -89,12 +89,12 @@ class ItemScope(InnerScope):
     """The variables of an expression over one item of a list: `item`, and all variables of the outer scope.
 
     `item_names` are the names of the path that the item comes from. `memo` keeps what is the same for all items, and
-    `origins` has the paths of the named values. Both are those of the outer scope unless they are set.
+    `paths` has the paths of the named values. Both are those of the outer scope unless they are set.
     """
 
-    __slots__ = ("item_names", "memo", "origins")
+    __slots__ = ("item_names", "memo", "paths")
     memo: dict[Any, Any]
-    origins: Mapping[str, tuple[str, ...]]
+    paths: Mapping[str, tuple[str, ...]]
 
     def __init__(self, outer: Mapping[str, Any], item: Any, item_names: tuple[str, ...] = ()) -> None:
         self["item"] = item
@@ -117,7 +117,7 @@ def full_names(scope: Any, names: tuple[str, ...]) -> tuple[str, ...]:
     if not names or names[0] == "body":
         return names
     if names[0] != "item":
-        above = getattr(scope, "origins", {}).get(names[0], names[:1])
+        above = getattr(scope, "paths", {}).get(names[0], names[:1])
         return (*above, *names[1:]) if above else ()
     return (*(getattr(scope, "item_names", ()) or ("", ONE_ITEM)), *names[1:])
 

@@ -95,7 +95,7 @@ def _read_sent(
     """
     found = []
     rows = db.execute(_SENT, (target, since, limit)).fetchall()
-    for packed, is_dead, data, file, origin, origin_file, params, trace in reversed(rows):
+    for packed, is_dead, data, file, received, received_file, params, trace in reversed(rows):
         record = msgspec.msgpack.decode(packed, type=SentRecord)
         if is_dead and not (record.status or record.answer):
             continue
@@ -108,8 +108,8 @@ def _read_sent(
         recorded = Recorded(
             body=body, media_type=record.media, path=path, rejected=bool(is_dead), status=status, answer=record.answer
         )
-        origin = bodies.read(origin_file, body_sha256(db, origin_file)) if origin_file else origin
-        found += [(record.at, row) for row in _divide(replace(recorded, origin=origin or b""), params, trace)]
+        received = bodies.read(received_file, body_sha256(db, received_file)) if received_file else received
+        found += [(record.at, row) for row in _divide(replace(recorded, received=received or b""), params, trace)]
     return found
 
 
@@ -120,8 +120,8 @@ def _divide(sent: Recorded, params: bytes | None, trace: bytes | None) -> list[R
     if sent_rows is None or sent_rows.layout is None or own_rows is None or not sent.body:
         return [sent]
     bodies = sent_rows.layout.divide(sent.body)
-    origins = own_rows.layout.divide(sent.origin) if sent.origin else [b""] * len(bodies)
-    return [replace(sent, body=bodies[at], origin=origins[at]) for at in sent_rows.sent_positions()]
+    received_bodies = own_rows.layout.divide(sent.received) if sent.received else [b""] * len(bodies)
+    return [replace(sent, body=bodies[at], received=received_bodies[at]) for at in sent_rows.sent_positions()]
 
 
 def _query_fields(path: str) -> list[dict[str, str]]:
@@ -145,7 +145,7 @@ class Replacer:
     def learn(self, item: Recorded) -> None:
         """Remembers the personal words of a message."""
         self._anonymizer.learn(_query_fields(item.path))
-        for body, is_answer in ((item.origin, False), (item.body, False), (item.answer, True)):
+        for body, is_answer in ((item.received, False), (item.body, False), (item.answer, True)):
             for codec, decoded in self._readings(body, is_answer=is_answer):
                 self._anonymizer.learn([decoded.tree, decoded.about], CodecMembers.of(codec).personal)
                 break
@@ -154,7 +154,7 @@ class Replacer:
         """The message without personal data. Raises MessageError when the fields of a body cannot be found."""
         return replace(
             item,
-            origin=b"",
+            received=b"",
             body=self._replace_body(item.body, is_answer=False),
             answer=self._replace_body(item.answer, is_answer=True),
             headers=self._anonymizer.tree(item.headers),

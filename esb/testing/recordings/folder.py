@@ -19,7 +19,7 @@ _ENDINGS: Final = ("json", "xml", "csv", "hl7", "edifact", "x12", "yaml")
 
 class Recorded(Struct, frozen=True, kw_only=True):
     """One message that a route received, or one that a target got, with its answer. `path` is the end of a URL.
-    `origin` is the message from which the body was made. It shows which words are personal, and is never written."""
+    `received` is the message from which the body was made. It shows which words are personal, and is never written."""
 
     body: bytes = b""
     media_type: str = ""
@@ -29,7 +29,7 @@ class Recorded(Struct, frozen=True, kw_only=True):
     rejected: bool = False
     status: int = 200
     answer: bytes = b""
-    origin: bytes = b""
+    received: bytes = b""
 
 
 class Recording(Struct, frozen=True):

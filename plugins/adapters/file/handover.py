@@ -356,17 +356,17 @@ class Handover:
         thread = self._context.thread
         await self._bad_files.recheck(
             lambda path: thread(os.path.lexists, base / path),
-            lambda origin, path: thread(self._has_later_in_done, base / origin, base / path),
+            lambda dropped_at, path: thread(self._has_later_in_done, base / dropped_at, base / path),
         )
 
-    def _has_later_in_done(self, origin: Path, rejected: Path) -> bool:
+    def _has_later_in_done(self, dropped_at: Path, rejected: Path) -> bool:
         """Whether a file of this name that is not older than the rejected one has moved to `done` since then."""
         if self._done is None:
             return False
-        done = self._done.path_at(origin.parent, self._context.clock.now())
+        done = self._done.path_at(dropped_at.parent, self._context.clock.now())
         with suppress(OSError):  # also for the first number that no file has
             in_bad = rejected.stat()
-            in_done = ((done / name).stat() for name in durable_files.names_in(done, origin.name))
+            in_done = ((done / name).stat() for name in durable_files.names_in(done, dropped_at.name))
             return any(
                 item.st_ctime_ns > in_bad.st_ctime_ns and item.st_mtime_ns >= in_bad.st_mtime_ns for item in in_done
             )

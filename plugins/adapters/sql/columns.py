@@ -95,12 +95,12 @@ class Column(Struct, frozen=True):
         parts = [part.in_zones(zones) for part in self.parts]
         return replace(self, zones=zones, parts=parts, takes_time_texts=zones.has_time_texts)
 
-    def for_values_of(self, origin: Column) -> Column:
-        """Returns the column to use for a comparison with values that were read from the column `origin`.
+    def for_values_of(self, other: Column) -> Column:
+        """Returns the column to use for a comparison with values that were read from the column `other`.
 
         Such values have not passed `fit`, so a cast that might change them is left out.
         """
-        may_change = self.has_narrow_cast and origin.compared_as != self.compared_as
+        may_change = self.has_narrow_cast and other.compared_as != self.compared_as
         return replace(self, compared_as="{}", has_narrow_cast=False) if may_change else self
 
     def for_cells(self) -> Column:

@@ -8,7 +8,7 @@ from itertools import takewhile
 
 from esb_plugins.adapters.sql.address import Kind
 from esb_plugins.adapters.sql.batches import CALLS, CONTROLS, read_tables, split_statements, written_tables
-from esb_plugins.adapters.sql.parameter_origins import QUERY_WORDS, Field, Origin, Scope, is_query, named_queries
+from esb_plugins.adapters.sql.parameter_flows import QUERY_WORDS, Field, Flow, Scope, is_query, named_queries
 from esb_plugins.adapters.sql.statement_nodes import DeclaredType, Node, items_of, name_of, nodes_of, path_of, type_at
 from msgspec import Struct
 from msgspec.structs import replace
@@ -90,17 +90,17 @@ class _Tracer:
         elif path and [node.text for node in rest] == ["("]:  # PL/SQL calls a procedure without a keyword
             self._call(statement)
         elif [node.text for node in rest[:2]] == [":", "="]:
-            self._assign(statement[0].text, self._scope.origins_of(rest[2:]))
+            self._assign(statement[0].text, self._scope.flows_of(rest[2:]))
         elif path and rest and rest[0].name:  # PL/SQL writes DECLARE only once
             self._declare(statement)
         else:
             self._put(list(self._scope.mentioned_in(statement)), None)
 
-    def _put(self, origins: Sequence[Origin], place: Place | None) -> None:
-        for origin in origins:
-            places = [None] if origin.is_computed else [*origin.casts, place]
-            joined_into = place if origin.is_computed and not origin.meets_function else None
-            self.uses += (Use(origin.number, one, origin.is_added, joined_into) for one in places)
+    def _put(self, flows: Sequence[Flow], place: Place | None) -> None:
+        for flow in flows:
+            places = [None] if flow.is_computed else [*flow.casts, place]
+            joined_into = place if flow.is_computed and not flow.meets_function else None
+            self.uses += (Use(flow.number, one, flow.is_added, joined_into) for one in places)
 
     def _write(self, statement: list[Node]) -> None:
         """Follows the values of each INSERT and each SET in a statement."""
@@ -120,7 +120,7 @@ class _Tracer:
 
     def _update(self, assignment: list[Node], tables: dict[str, str], scope: Scope) -> None:
         """Follows `a = :a`, `a += :a` or `(a, b) = (:a, :b)`. `tables` has the names of the tables by their aliases."""
-        left, origins = _split_assignment(assignment, scope)
+        left, flows = _split_assignment(assignment, scope)
         path, rest = path_of(left)
         owners = tuple(tables.values())
         if [node.text for node in left] == ["("]:
@@ -128,9 +128,9 @@ class _Tracer:
             self._put_row(scope.fields_of(row, follows_casts=False), left[0].inner, owners)
         elif path and not rest:
             alias = path[-2].name.lower() if len(path) > 1 else ""
-            self._put(origins, ColumnPlace((tables[alias],) if alias in tables else owners, path[-1].name))
+            self._put(flows, ColumnPlace((tables[alias],) if alias in tables else owners, path[-1].name))
         else:
-            self._put(origins, None)
+            self._put(flows, None)
 
     def _insert(self, nodes: list[Node], tables: tuple[str, ...], scope: Scope) -> None:
         """Follows the part after the word INSERT: a list of columns, and then VALUES or a query."""
@@ -153,7 +153,7 @@ class _Tracer:
         known = len(list(takewhile(lambda field: field.name != "*", fields)))
         for at, field in enumerate(fields):
             place = ColumnPlace(tables, names[at]) if at < len(names) else ColumnPlace(tables, at, len(fields))
-            self._put(field.origins, place if at < known else None)
+            self._put(field.flows, place if at < known else None)
 
     def _call(self, nodes: list[Node]) -> None:
         """Follows the arguments in `book(:a, b => :b)` or `@code = book :a, @b = :b OUTPUT`."""
@@ -167,7 +167,7 @@ class _Tracer:
             key = (item[0].name or item[0].text) if signs else at
             value = item[len(signs) + 1 :] if signs else item
             place = ArgumentPlace(name_of(path, self._fold), key) if path else None
-            self._put(self._scope.origins_of(value), place)
+            self._put(self._scope.flows_of(value), place)
 
     def _declare(self, nodes: list[Node]) -> None:
         """Follows `@a int = :a, @b AS date`, `a int DEFAULT :a` or `a number := :a`."""
@@ -176,7 +176,7 @@ class _Tracer:
             self._types[item[0].text.lower()] = replace(declared, is_variable=True)
             starts = [at for at, node in enumerate(item, 1) if node.word in ("=", "DEFAULT")]
             if starts:
-                self._assign(item[0].text, self._scope.origins_of(item[starts[0] :]))
+                self._assign(item[0].text, self._scope.flows_of(item[starts[0] :]))
 
     def _set_variables(self, statement: list[Node]) -> None:
         """Follows `SET @a = :a`, `SELECT @a = :a` and `SELECT :a INTO a`."""
@@ -184,29 +184,29 @@ class _Tracer:
         words = [node.word for node in statement]
         if "INTO" in words:
             for field in self._scope.fields_of(statement, follows_casts=False):
-                self._put(field.origins, None)
+                self._put(field.flows, None)
             return
         for item in items_of(statement[1:]):
-            left, origins = _split_assignment(item, scope)
+            left, flows = _split_assignment(item, scope)
             if len(left) == 1 and (words[0] == "SET" or left[0].text.startswith("@")):
-                self._assign(left[0].text, origins)
+                self._assign(left[0].text, flows)
 
-    def _assign(self, variable: str, origins: Sequence[Origin]) -> None:
+    def _assign(self, variable: str, flows: Sequence[Flow]) -> None:
         """Notes the value of a variable. Its old value still counts, because the assignment may be in a branch."""
         name = variable.lower()
         if name in self._types:
-            self._put(origins, self._types[name])
-        numbers = {origin.number for origin in origins}
-        kept = [origin for origin in self._scope.variables.get(name, ()) if origin.number not in numbers]
-        self._scope = replace(self._scope, variables={**self._scope.variables, name: [*kept, *origins]})
+            self._put(flows, self._types[name])
+        numbers = {flow.number for flow in flows}
+        kept = [flow for flow in self._scope.variables.get(name, ()) if flow.number not in numbers]
+        self._scope = replace(self._scope, variables={**self._scope.variables, name: [*kept, *flows]})
 
 
-def _split_assignment(nodes: list[Node], scope: Scope) -> tuple[list[Node], Sequence[Origin]]:
+def _split_assignment(nodes: list[Node], scope: Scope) -> tuple[list[Node], Sequence[Flow]]:
     """Splits `a = :a`, `a := :a` or `a += :a` into its left side and the parameters of the new value."""
     left = list(takewhile(lambda node: node.text != "=", nodes))
     if not left or len(left) == len(nodes):
         return [], list(scope.mentioned_in(nodes))
     value = nodes[len(left) + 1 :]
     if left[-1].text in ("+", "-"):
-        return left[:-1], [replace(origin, is_added=True) for origin in scope.origins_of(value)]
-    return left[:-1] if left[-1].text == ":" else left, scope.origins_of(value)
+        return left[:-1], [replace(flow, is_added=True) for flow in scope.flows_of(value)]
+    return left[:-1] if left[-1].text == ":" else left, scope.flows_of(value)

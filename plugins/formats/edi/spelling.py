@@ -58,7 +58,7 @@ def respell(standard: Standard, read: Sequence[Spelled], old: Sequence[Line], ne
     """
     originals = _originals(standard, read, old)
     pieces = []
-    for line, at in zip(new, _origins(old, new), strict=True):
+    for line, at in zip(new, _old_places(old, new), strict=True):
         original = None if at is None else originals.get(at)
         if at is None or original is None or not _is_same_style(original, old[at].style, line.style):
             pieces.append(line.data)
@@ -91,17 +91,17 @@ def _originals(standard: Standard, read: Sequence[Spelled], old: Sequence[Line])
     return {} if waiting else found
 
 
-def _origins(old: Sequence[Line], new: Sequence[Line]) -> list[int | None]:
+def _old_places(old: Sequence[Line], new: Sequence[Line]) -> list[int | None]:
     """Returns for each written segment of the changed tree the index of the `old` one that it comes from, or None.
 
     That is the one with the same segment object, or else one with the same bytes or the same tag that follows the same
     unchanged segment.
     """
     by_object = {id(line.segment): at for at, line in enumerate(old) if line.segment is not None}
-    origins = [by_object.get(id(line.segment)) for line in new]
-    anchors = list(accumulate(origins, _latest))
-    unchanged = set(origins)
-    taken = set(origins)
+    old_places = [by_object.get(id(line.segment)) for line in new]
+    anchors = list(accumulate(old_places, _latest))
+    unchanged = set(old_places)
+    taken = set(old_places)
     for field in ("data", "tag"):
         free: defaultdict[Hashable, deque[int]] = defaultdict(deque)
         last = None
@@ -110,13 +110,13 @@ def _origins(old: Sequence[Line], new: Sequence[Line]) -> list[int | None]:
             if at not in taken:
                 free[last, getattr(line, field)].append(at)
         for number, line in enumerate(new):
-            if origins[number] is not None:
+            if old_places[number] is not None:
                 continue
             candidates = free.get((anchors[number], getattr(line, field)))
             if candidates:
-                origins[number] = candidates.popleft()
-                taken.add(origins[number])
-    return origins
+                old_places[number] = candidates.popleft()
+                taken.add(old_places[number])
+    return old_places
 
 
 def _latest(last: int | None, at: int | None) -> int | None:

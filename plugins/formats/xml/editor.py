@@ -13,7 +13,6 @@ from typing import Any, Final
 from esb_plugins.formats.xml.jsonml import JsonmlReader
 from esb_plugins.formats.xml.large_document import LARGE_BYTES, NeedsWholeDocument, read_in_chunks
 from esb_plugins.formats.xml.options import Loss
-from esb_plugins.formats.xml.origin import LOSSES, Origin, detect_losses
 from esb_plugins.formats.xml.parser import (
     SHARED_PARSER_MAX_BYTES,
     WHITESPACE,
@@ -25,6 +24,7 @@ from esb_plugins.formats.xml.parser import (
     to_utf8,
 )
 from esb_plugins.formats.xml.patch import CannotPatch, Patch, exact_form, is_same
+from esb_plugins.formats.xml.read_names import LOSSES, ReadNames, detect_losses
 from esb_plugins.formats.xml.reader import TEXT_KEY, TYPE_TAG, Reader, restore_types
 from esb_plugins.formats.xml.simple_reader import NotSimple, SimpleReader
 from esb_plugins.formats.xml.splice import Splice
@@ -264,11 +264,11 @@ def _has_children(tree: Any, names: set[frozenset[str]]) -> bool:
     return isinstance(tree, list) and any(_has_children(item, names) for item in tree)
 
 
-def read_origin(memory: ParsedDocument, root: Element | None) -> Origin:
+def read_read_names(memory: ParsedDocument, root: Element | None) -> ReadNames:
     """Collects the namespaces of the original document. Most changes add no names, and do not need them."""
     prefixes = memory.reader.prefixes
     root = memory.parser.parse_whole(memory.raw) if root is None else root
-    return Origin(root, elements=TreeKeys("", prefixes), attributes=TreeKeys("@", prefixes))
+    return ReadNames(root, elements=TreeKeys("", prefixes), attributes=TreeKeys("@", prefixes))
 
 
 def _serialize_node(node: Element) -> str:
@@ -346,9 +346,9 @@ class Editor:
         root = memory.parser.parse_whole(memory.raw)
         reader = memory.reader
         is_large = len(memory.raw) > LARGE_BYTES
-        origin = cache(partial(read_origin, memory, root if is_large else None))
+        read_names = cache(partial(read_read_names, memory, root if is_large else None))
         if is_large:
-            origin()  # before the root is changed: parsing it again would double the memory
+            read_names()  # before the root is changed: parsing it again would double the memory
         tree_with_root = self._with_part_name(tree, reader.elements[root.tag], memory)
         if isinstance(reader, Reader):
             if memory.is_part:
@@ -359,13 +359,16 @@ class Editor:
                 old_tree, tree_with_root = typed, restore_types(old_tree, typed, tree_with_root)
             if not is_same(old_tree, tree_with_root):
                 tree_with_root = keep_attributes(old_tree, tree_with_root, "body", keep_null=self._form.writes_null)
-        edited = self._patch_document(old_tree, tree_with_root, memory=memory, root=root, origin=origin)
+        edited = self._patch_document(old_tree, tree_with_root, memory=memory, root=root, read_names=read_names)
         if edited is not None:
             return edited
-        self._refuse_losses(memory, origin())
+        self._refuse_losses(memory, read_names())
         memory.note_lost_spaces(tree_with_root)
         return self._writer.write(
-            tree_with_root, origin=origin(), doctype=memory.parser.doctype(memory.raw), original=memory.root_text
+            tree_with_root,
+            read_names=read_names(),
+            doctype=memory.parser.doctype(memory.raw),
+            original=memory.root_text,
         )
 
     def _with_part_name(self, tree: Any, name: str, memory: ParsedDocument) -> Any:
@@ -375,7 +378,7 @@ class Editor:
         return tree
 
     def _patch_document(
-        self, old_tree: Any, tree: Any, memory: ParsedDocument, root: Element, origin: Callable[[], Origin]
+        self, old_tree: Any, tree: Any, memory: ParsedDocument, root: Element, read_names: Callable[[], ReadNames]
     ) -> bytes | None:
         """Applies the changes to the parsed original and returns its bytes, or None if they do not fit into it."""
         if not isinstance(memory.reader, Reader):
@@ -389,15 +392,15 @@ class Editor:
         unedited = _serialize_node(root) if keeps_spelling else ""
         if not is_unchanged:
             try:
-                Patch(root, memory.reader, self._writer, origin).apply(old_content, content)
+                Patch(root, memory.reader, self._writer, read_names).apply(old_content, content)
             except CannotPatch:
                 return None
         return self._serialize(root, memory, unedited, is_unchanged=is_unchanged)
 
-    def _refuse_losses(self, memory: ParsedDocument, origin: Origin) -> None:
+    def _refuse_losses(self, memory: ParsedDocument, read_names: ReadNames) -> None:
         """Raises EncodeError if a new document would lose content that the option `lossy` does not name."""
         lost = detect_losses(memory.parser.parse_whole(memory.raw), ordered=isinstance(memory.reader, JsonmlReader))
-        if origin.ambiguous:
+        if read_names.ambiguous:
             lost.add("namespaces")
         if refused := sorted(lost.difference(self._form.lossy)):
             names = ", ".join(LOSSES[loss] for loss in refused)

@@ -5,8 +5,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from esb_plugins.formats.xml.origin import Namespace, Origin, Path, child_elements
 from esb_plugins.formats.xml.parser import Element, has_text, parser_options
+from esb_plugins.formats.xml.read_names import Namespace, Path, ReadNames, child_elements
 from esb_plugins.formats.xml.reader import TEXT_KEY, Reader
 from esb_plugins.formats.xml.tree_keys import NIL_TAG, attribute_keys
 from esb_plugins.formats.xml.writer import Writer
@@ -24,12 +24,12 @@ class CannotPatch(Exception):
 @dataclass(eq=False, repr=False)
 class Patch:
     """Edits one document in place. `root` must be parsed with comments, and is changed. `reader` has read the original
-    tree. `origin` returns the namespaces of the document."""
+    tree. `read_names` returns the namespaces of the document."""
 
     _root: Element
     _reader: Reader
     _writer: Writer
-    _origin: Callable[[], Origin]
+    _read_names: Callable[[], ReadNames]
 
     def apply(self, old: Any, new: Any) -> None:
         """Changes the content of the root from the old to the new value. After CannotPatch the document is unusable."""
@@ -138,7 +138,7 @@ class Patch:
 
     def _new_elements(self, parent: Element, key: str, value: Any, path: Path) -> list[Element]:
         """Makes the elements for a new field of the parent at `path`, without inserting them."""
-        names = self._writer.origin_names(self._origin(), path, self._namespace_of(parent))
+        names = self._writer.kept_names(self._read_names(), path, self._namespace_of(parent))
         place = f"body.{'.'.join((*path, key))}"
         fragments = self._writer.write_fragments(key, value, names, place)
         return self._parse_fragments(fragments)

@@ -14,11 +14,11 @@ from esb_plugins.formats.xml.columns import MIN_ITEMS, ColumnWriter
 from esb_plugins.formats.xml.jsonml import split_element
 from esb_plugins.formats.xml.layouts import Layout, Layouts
 from esb_plugins.formats.xml.markup import divide_sections, respell_markup
-from esb_plugins.formats.xml.origin import Namespace, Origin, Path
+from esb_plugins.formats.xml.read_names import Namespace, Path, ReadNames
 from esb_plugins.formats.xml.reader import MIXED_KEY, TEXT_KEY
 from esb_plugins.formats.xml.tree_keys import BUILT_IN, XSI
 from esb_plugins.formats.xml.value_prefixes import declare_value_prefixes
-from esb_plugins.formats.xml.written_names import NewNames, OriginNames, encoding_label, split_declarations
+from esb_plugins.formats.xml.written_names import KeptNames, NewNames, encoding_label, split_declarations
 from esb_plugins.formats.xml.written_values import SPECIAL_IN_ATTRIBUTE, escape, plain_text
 from msgspec import Struct
 
@@ -64,13 +64,15 @@ class Writer:
         self._indentation = " " * options.indent
         self._layouts = Layouts()
 
-    def origin_names(self, origin: Origin, path: Path = (), parent_namespace: Namespace | None = None) -> OriginNames:
-        """Returns the `OriginNames` that choose namespaces and prefixes for writing into an original XML document.
+    def kept_names(
+        self, read_names: ReadNames, path: Path = (), parent_namespace: Namespace | None = None
+    ) -> KeptNames:
+        """Returns the `KeptNames` that choose namespaces and prefixes for writing into an original XML document.
 
         They apply below the element at `path`.
         """
-        return OriginNames(
-            origin=origin,
+        return KeptNames(
+            read_names=read_names,
             new_names=self._names.for_document(),
             path=path,
             scope=None,
@@ -78,21 +80,21 @@ class Writer:
         )
 
     def write(
-        self, tree: Any, origin: Origin | None = None, doctype: str = "", original: Callable[[], str] = str
+        self, tree: Any, read_names: ReadNames | None = None, doctype: str = "", original: Callable[[], str] = str
     ) -> bytes:
         """Writes a tree as a document.
 
-        The same tree gives the same bytes. `origin` has the namespaces of the document that the tree was read from. Its
-        `doctype` is written if it names the root, and `original` gives its root element.
+        The same tree gives the same bytes. `read_names` has the namespaces of the document that the tree was read from.
+        Its `doctype` is written if it names the root, and `original` gives its root element.
         """
-        if origin is not None:
-            return self._write_document(tree, self.origin_names(origin), doctype, original)
+        if read_names is not None:
+            return self._write_document(tree, self.kept_names(read_names), doctype, original)
         with suppress(EncodeError, ValueError):  # only the order of the document finds the first error, with its place
             return self._write_document(tree, self._names.for_document(allows_columns=True), doctype, original)
         return self._write_document(tree, self._names.for_document(), doctype, original)
 
     def _write_document(
-        self, tree: Any, names: NewNames | OriginNames, doctype: str, original: Callable[[], str]
+        self, tree: Any, names: NewNames | KeptNames, doctype: str, original: Callable[[], str]
     ) -> bytes:
         """Writes the root element, adds its namespaces, the DOCTYPE and the declaration, and encodes the text."""
         options = self._options
@@ -124,7 +126,7 @@ class Writer:
         """Applies the options `cdata` and `empty` to the text of a root element."""
         return "".join(respell_markup(root, self._options.cdata, has_long_form=self._has_long_form))
 
-    def write_fragments(self, key: str, value: Any, names: OriginNames, place: str) -> list[str]:
+    def write_fragments(self, key: str, value: Any, names: KeptNames, place: str) -> list[str]:
         """Writes the elements of one field, each as a document of its own."""
         fragments = []
         items = value if isinstance(value, list) else [value]
@@ -174,7 +176,7 @@ class Writer:
         out: list[str],
         key: str,
         value: Any,
-        names: NewNames | OriginNames,
+        names: NewNames | KeptNames,
         separator: str,
         place: str,
         depth: int,
@@ -202,7 +204,7 @@ class Writer:
         """Closes the open start tag, and writes the escaped text and the end of the element."""
         out.append(f">{text}</{name}>" if text or self._has_long_form else "/>")
 
-    def _write_null(self, out: list[str], name: str, inner_names: NewNames | OriginNames, place: str) -> None:
+    def _write_null(self, out: list[str], name: str, inner_names: NewNames | KeptNames, place: str) -> None:
         """Writes null in the form of the option `nulls`. It has no default, because each form has another meaning."""
         if self._options.nulls is None:
             message = 'null has no form of its own in XML. Write nulls = "nil", "omit" or "empty"'
@@ -218,7 +220,7 @@ class Writer:
         name: str,
         tree: Mapping[str, Any],
         layout: Layout,
-        names: NewNames | OriginNames,
+        names: NewNames | KeptNames,
         separator: str,
         place: str,
         depth: int,
@@ -293,7 +295,7 @@ class Writer:
         self,
         out: list[str],
         children: Iterable[tuple[str, Any]],
-        names: NewNames | OriginNames,
+        names: NewNames | KeptNames,
         separator: str,
         place: str,
         depth: int,
@@ -330,7 +332,7 @@ class Writer:
         out: list[str],
         key: str,
         items: Sequence[Any],
-        names: NewNames | OriginNames,
+        names: NewNames | KeptNames,
         separator: str,
         place: str,
         depth: int,
@@ -358,7 +360,7 @@ class Writer:
         return "".join(out)
 
     def _write_attribute(
-        self, out: list[str], key: Any, value: Any, inner_names: NewNames | OriginNames, place: str
+        self, out: list[str], key: Any, value: Any, inner_names: NewNames | KeptNames, place: str
     ) -> None:
         """Checks an attribute, and adds it to the open start tag with any declaration that it needs."""
         if not isinstance(key, str):
@@ -377,7 +379,7 @@ class Writer:
         text = escape(self.format_value(value, place), place, SPECIAL_IN_ATTRIBUTE)
         out.append(f'{declarations} {name}="{text}"')
 
-    def _write_jsonml(self, out: list[str], tree: Any, names: NewNames | OriginNames, place: str, depth: int) -> None:
+    def _write_jsonml(self, out: list[str], tree: Any, names: NewNames | KeptNames, place: str, depth: int) -> None:
         """Writes an element that is given as `[name, {attributes}, content...]`."""
         key, attributes, content = split_element(tree, place)
         if depth <= 0:

@@ -1,13 +1,13 @@
 """The names of elements and attributes in written XML, and the namespaces that must be declared for them.
 
-The writer uses `NewNames` for a new document, and `OriginNames` for a tree that was read from XML.
+The writer uses `NewNames` for a new document, and `KeptNames` for a tree that was read from XML.
 """
 
 import re
 from collections.abc import Mapping
 from typing import Any, Final
 
-from esb_plugins.formats.xml.origin import Namespace, Origin, Path
+from esb_plugins.formats.xml.read_names import Namespace, Path, ReadNames
 from esb_plugins.formats.xml.tree_keys import BUILT_IN
 
 from esb import EncodeError
@@ -173,7 +173,7 @@ class NewNames:
         return prefix, local
 
 
-class OriginNames:
+class KeptNames:
     """The names of a document that was read from XML. A name has the namespace that it had at its path in the original;
     a new name has the namespace of its parent.
 
@@ -182,7 +182,7 @@ class OriginNames:
 
     def __init__(
         self,
-        origin: Origin,
+        read_names: ReadNames,
         new_names: NewNames,
         path: Path,
         scope: dict[str, str] | None,
@@ -190,14 +190,14 @@ class OriginNames:
     ) -> None:
         self.ready_keys: frozenset[str] = frozenset()
         self._prefixes_here = set() if parent_namespace is None else {parent_namespace.prefix}
-        self._origin = origin
+        self._read_names = read_names
         self._new_names = new_names
         self._path = path
         self._scope = scope
         self._parent_namespace = parent_namespace
         self._moved: Mapping[str, Namespace] = {}  # by `@xmlns`: the new namespace for a URI of the original
 
-    def element(self, key: str, place: str, declared: Mapping[str, str] | None = None) -> tuple[str, str, OriginNames]:
+    def element(self, key: str, place: str, declared: Mapping[str, str] | None = None) -> tuple[str, str, KeptNames]:
         """Returns the name of an element, the declarations for its start tag, and the names for its content.
 
         If `declared` moves the element to another namespace, its descendants from the same namespace move with it.
@@ -205,7 +205,7 @@ class OriginNames:
         path = (*self._path, key)
         names = self._new_names.within(declared, place) if declared else self._new_names
         moved = self._moved
-        namespace = self._origin.namespaces.get(path)
+        namespace = self._read_names.namespaces.get(path)
         prefix, local = names.split_key(key, place, is_known=namespace is not None)
         if namespace is None and prefix:
             namespace = Namespace(names.namespaces[prefix], prefix)
@@ -216,7 +216,7 @@ class OriginNames:
         if declared and own_prefix in declared:
             moved = {**moved, namespace.uri: Namespace(declared[own_prefix], own_prefix)}
             namespace = moved[namespace.uri]
-        elif moved and path in self._origin.namespaces:
+        elif moved and path in self._read_names.namespaces:
             namespace = moved.get(namespace.uri, namespace)
         scope = dict(self._scope) if self._scope is not None else self._root_scope(namespace)
         scope.update(declared or ())
@@ -225,7 +225,7 @@ class OriginNames:
         else:
             declarations = _format_declarations(declared) if declared else ""
         declarations += _declare(scope, namespace)
-        inner_names = OriginNames(self._origin, names, path, scope, parent_namespace=namespace)
+        inner_names = KeptNames(self._read_names, names, path, scope, parent_namespace=namespace)
         inner_names._moved = moved
         inner_names._prefixes_here.update(declared or ())
         if self._scope is None:
@@ -234,7 +234,7 @@ class OriginNames:
 
     def attribute(self, key: str, place: str) -> tuple[str, str]:
         """Returns the name of an attribute, with its original prefix, and the declarations that it needs."""
-        namespace = self._origin.namespaces.get((*self._path, f"@{key}"))
+        namespace = self._read_names.namespaces.get((*self._path, f"@{key}"))
         prefix, local = self._new_names.split_key(key, place, is_known=namespace is not None)
         if namespace is None and prefix:
             namespace = Namespace(self._new_names.namespaces[prefix], prefix)
@@ -264,7 +264,7 @@ class OriginNames:
     def _root_scope(self, namespace: Namespace) -> dict[str, str]:
         """Returns the prefixes that the root declares, without the one of its own namespace, which is declared
         separately."""
-        return {prefix: uri for prefix, uri in self._origin.declared.items() if prefix != namespace.prefix}
+        return {prefix: uri for prefix, uri in self._read_names.declared.items() if prefix != namespace.prefix}
 
 
 def _declare(scope: dict[str, str], namespace: Namespace) -> str:

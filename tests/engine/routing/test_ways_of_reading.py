@@ -11,7 +11,7 @@ from support.varied_documents import FILES, KINDS, Kind
 from support.ways import ALIKE_ROWS, PLAIN, WAYS, Way, taking, ways_of
 
 from esb import Incoming
-from esb.engine.routing.guesses.guess_places import MadeGuess, add_origin
+from esb.engine.routing.guesses.guess_places import MadeGuess, add_maker
 from esb.engine.routing.planner import Planner
 from esb.engine.staged.part_reader import PartReader
 from esb.engine.staged.row_parts import join_rows
@@ -190,7 +190,7 @@ def planned_rows(planner: Planner, bus: Harness, body: bytes) -> list[Any]:
     )
     guesses: set[MadeGuess] = set()
     reader, found = PartReader(planner, row, JsonCodec(Options()), Watchdog(10)), []
-    with noting_guesses(lambda guess: guesses.add(add_origin(guess))):
+    with noting_guesses(lambda guess: guesses.add(add_maker(guess))):
         error, is_finished = reader.start(0), False
         while error is None and not is_finished:
             plans, error, is_finished = reader.next_chunk()

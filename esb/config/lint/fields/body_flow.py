@@ -81,7 +81,7 @@ class BodyFlow:
         self._schema_reads = [step for step in reads if not fields.paths_of_contract(str(step.effect.shape))]
         """A field list is the user's own word, and is left out."""
         self._copied_amounts: dict[str, list[Place]] = {}
-        """The fields that copy an amount which a shape declares as a string, by the origin of the map's result."""
+        """The fields that copy an amount which a shape declares as a string, by the declarer of the map's result."""
         self._copied_lists: dict[str, list[tuple[Place, str]]] = {}
         """The fields that copy an element which may repeat, with its name, in the same way."""
         paths = (path for step in with_inner_steps(route.do) for _, path in leaves(_arrays_of(step) or []))
@@ -303,7 +303,7 @@ class BodyFlow:
 
     def _shaped(self, body: BodyState) -> ShapedBody | None:
         """Returns the body with the types that a read of the route has taken from a schema, or None if it has none."""
-        if not self._schema_reads or body.fields is None or body.fields.origin.startswith("map "):
+        if not self._schema_reads or body.fields is None or body.fields.declarer.startswith("map "):
             return None
         types = (
             step.options.codec_options.get("types") or getattr(step.options, "types", ()) for step in self._schema_reads
@@ -316,7 +316,7 @@ class BodyFlow:
         """
         if body.fields is None or write.options.codec_options.get("decimal") == ".":
             return
-        columns = [(str(place[-1]), place) for place in self._copied_amounts.get(body.fields.origin, ())]
+        columns = [(str(place[-1]), place) for place in self._copied_amounts.get(body.fields.declarer, ())]
         if (shaped := self._shaped(body)) is not None:
             columns += [(name, (*write.place, write.component.name)) for name in shaped.amount_columns()]
         named = {*getattr(write.options, "text_columns", ()), *write.options.codec_options.get("types", ())}
@@ -334,7 +334,7 @@ class BodyFlow:
         if known is None:
             return
         whole = first_list(known.shape, self._listed) if TreeRules.of(body.format).xml else ""
-        for place, name in [((*write.place, "write"), whole), *self._copied_lists.get(known.origin, ())]:
+        for place, name in [((*write.place, "write"), whole), *self._copied_lists.get(known.declarer, ())]:
             self._advise(place, [written_in_two_forms(name)] if name else ())
 
     def _reading(self, body: BodyState) -> BodyFacts:
@@ -388,8 +388,8 @@ class BodyFlow:
             for text, place in expressions_in(step):
                 if (target := body_path(str(place[-1]))) is not None:
                     self._check_joined(text, place, rules.resolved(target)[0].keys, rules)
-        if effect.body == "written" and known is not None and known.origin.startswith("map "):
-            self._check_map_texts(known.origin.removeprefix("map "), (), TreeRules.of(str(step.main_value)))
+        if effect.body == "written" and known is not None and known.declarer.startswith("map "):
+            self._check_map_texts(known.declarer.removeprefix("map "), (), TreeRules.of(str(step.main_value)))
 
     def _check_map_texts(self, name: str, above: tuple[str, ...], rules: TreeRules) -> None:
         """Checks the fields of a map, and of the maps that it uses, for texts with separators."""

@@ -30,9 +30,9 @@ def _cure(values: Sequence[TextValue]) -> str:
     first = values[0]
     if len(values) == 1 and first.copy is not None and first.copy.path and _is_always_one_string(first):
         return f"write bool({first.copy.path}), or string({first.copy.path}) to keep the string"
-    named = [value for value in values if value.origin == first.origin][:MAX_NAMED_FIELDS]
-    if first.origin is not None and first.origin.into:
-        fields = ", ".join(dict.fromkeys(_conversion(value, first.origin.into) for value in named))
+    named = [value for value in values if value.source == first.source][:MAX_NAMED_FIELDS]
+    if first.source is not None and first.source.into:
+        fields = ", ".join(dict.fromkeys(_conversion(value, first.source.into) for value in named))
         return f"add {{ set = {{ {fields} }} }} after the request, with string() in place of bool() to keep a string"
     types = ", ".join(dict.fromkeys(f'"{_dotted_path(value)}" = "bool"' for value in named))
     hint = f'write types = {{ {types} }} at the read, with "text" in place of "bool" to keep a string'
@@ -46,7 +46,7 @@ def _is_always_one_string(value: TextValue) -> bool:
 
 def _dotted_path(value: TextValue) -> str:
     """The path as `types` spells it."""
-    has_rows = value.origin is not None and value.origin.has_rows
+    has_rows = value.source is not None and value.source.has_rows
     return ".".join(field.name for field in value.path[int(has_rows) :])
 
 

@@ -11,7 +11,7 @@ from esb.config.contracts.folder import ContractFolder
 from esb.config.lint.component_files import DescribedPeer
 from esb.config.lint.fields.boolean_advice import boolean_warning
 from esb.config.lint.fields.known_fields import path_keys
-from esb.config.lint.fields.text_values import NO_TEXT, TextOrigin, TextValue, ValueTracer, Variables, either_value
+from esb.config.lint.fields.text_values import NO_TEXT, TextSource, TextValue, ValueTracer, Variables, either_value
 from esb.config.lint.option_texts import expressions_in
 from esb.config.model import Config
 from esb.config.route_graph import RouteGraph
@@ -201,7 +201,7 @@ class _BooleanFlow:
         body = state.body
         shape = self._shape_of(contract)
         is_written_xml = TreeRules.of(state.format).xml and bool(state.written_at)
-        if shape.is_xml_body and (is_written_xml or (body.origin is None and not body.fields)):
+        if shape.is_xml_body and (is_written_xml or (body.source is None and not body.fields)):
             return TextValue(shape=shape, declared_by=contract)
         if shape.is_xml_body and body.path:
             shape = shape.at([body.path[-1].name])
@@ -307,7 +307,7 @@ def _after_read(read: StepSpec, state: _State) -> TextValue:
     has_texts = is_xml or not read.codec_traits.isdisjoint(("texts", "delimited"))
     if read.effect.shape or options.get("mode") == "jsonml" or not has_texts:
         return NO_TEXT
-    body = TextValue(TextOrigin(has_rows="rows" in read.codec_traits))
+    body = TextValue(TextSource(has_rows="rows" in read.codec_traits))
     if is_xml and state.body.shape.is_xml_body:
         body = body.declared(state.body.shape, state.body.declared_by)
     above = ["rows"] if "rows" in read.codec_traits else []
@@ -317,7 +317,7 @@ def _after_read(read: StepSpec, state: _State) -> TextValue:
 
 
 def _as_response(document: TextValue, into: str) -> TextValue:
-    return document if document == NO_TEXT else replace(document, origin=TextOrigin(into))
+    return document if document == NO_TEXT else replace(document, source=TextSource(into))
 
 
 def _with_root(name: str, inner: Shape) -> Shape:

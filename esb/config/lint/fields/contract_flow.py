@@ -43,14 +43,14 @@ class ContractFlow:
             return
         where = f"{contract}, which {recipient}{_owner_suffix(owner)} accepts"
         self._report(to.place, known, output if to.route else replace(output, gets_namespaces=True), wanted, where)
-        if known is None or known.origin == wanted.origin or not known.origin.startswith("contract "):
+        if known is None or known.declarer == wanted.declarer or not known.declarer.startswith("contract "):
             return
-        if known == self._fields.fields_of_contract(known.origin.removeprefix("contract ")):
+        if known == self._fields.fields_of_contract(known.declarer.removeprefix("contract ")):
             self._compare_contracts(
                 to.place,
-                known.origin.removeprefix("contract "),
+                known.declarer.removeprefix("contract "),
                 contract,
-                f"{self._prefix}a message that is valid for {known.origin}",
+                f"{self._prefix}a message that is valid for {known.declarer}",
                 where,
             )
 
@@ -68,10 +68,10 @@ class ContractFlow:
         self, place: Place, known: KnownFields | None, output: WrittenBody, wanted: KnownFields, where: str
     ) -> None:
         differences = find_differences(known, output, wanted, self._config.namespaces)
-        for origin, path, kind, text, is_certain, hint in differences:
-            if kind == "absent" and _has_gap(self._config, origin.removeprefix("map "), path):
+        for declarer, path, kind, text, is_certain, hint in differences:
+            if kind == "absent" and _has_gap(self._config, declarer.removeprefix("map "), path):
                 continue
-            message = f"{self._prefix}according to {origin}, {field_path(path)} {text} for {where}"
+            message = f"{self._prefix}according to {declarer}, {field_path(path)} {text} for {where}"
             if is_certain and wanted.is_certain:
                 self._diagnostics.add(place, "E375", message, hint or "correct the map or the contract")
             else:

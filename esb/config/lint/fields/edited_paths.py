@@ -48,7 +48,7 @@ def unreachable(path: TreePath, rules: TreeRules, body: KnownFields | None) -> I
             hint = f'did you mean "{near}"?' if near else "correct the path, or leave it out"
             yield Advice(
                 "W750",
-                f'{path.text} reaches nothing: {body.origin} has no field "{key}" here',
+                f'{path.text} reaches nothing: {body.declarer} has no field "{key}" here',
                 hint,
                 waive_if="the path is right",
             )

@@ -10,7 +10,7 @@ from esb.config.sections.option_values import leaves
 from esb.config.sections.unavailable import each_of_step
 from esb.config.specs.components import StepSpec
 from esb.expressions import Environment, ExpressionProblems, ExpressionProgram
-from esb.expressions.body_reads import BODY, COMPUTED, BodyOrigin, Read, ReadCollector, Value, Variables
+from esb.expressions.body_reads import BODY, COMPUTED, BodyReference, Read, ReadCollector, Value, Variables
 from esb.expressions.values import type_name
 from esb.message.trees.tree_path import TreePath, chooses_items
 from esb.plugin.members import StepMembers
@@ -35,7 +35,7 @@ def reads_of_step(
     if members.fields_read is not None:
         for text in members.fields_read():
             with suppress(ValueError):
-                collector.use_value(frozenset({BodyOrigin(TreePath.parse(text, ("body",)).keys)}))
+                collector.use_value(frozenset({BodyReference(TreePath.parse(text, ("body",)).keys)}))
     return collector.reads
 
 
@@ -98,8 +98,8 @@ class StepReads(ReadCollector):
             return COMPUTED
         path = TreePath.parse(text, ("body",), choices=True)
         for at, choice in path.choices:
-            self.use_value(frozenset({BodyOrigin((*path.keys[:at], *choice.field))}) if choice.field else COMPUTED)
-        return frozenset({BodyOrigin(path.keys[: path.choices[-1][0]])})
+            self.use_value(frozenset({BodyReference((*path.keys[:at], *choice.field))}) if choice.field else COMPUTED)
+        return frozenset({BodyReference(path.keys[: path.choices[-1][0]])})
 
     def add_map(self, name: str, variables: Variables, types: Mapping[str, str], within: tuple[str, ...] = ()) -> None:
         """Adds the reads of a map. `types` are those of its named values. A map within itself uses its whole item."""

@@ -40,7 +40,7 @@ _RESULT_MACROS: Final = frozenset({"map", "transformList", "bind", "optMap", "op
 """Macros whose result consists of the values of their last argument."""
 
 
-class TextOrigin(Struct, frozen=True):
+class TextSource(Struct, frozen=True):
     """The step that has parsed a document into untyped strings: a read, or the request whose response is at the path
     `into`.
 
@@ -63,11 +63,11 @@ class CopiedValue(NamedTuple):
 class TextValue(Struct, frozen=True):
     """Describes a value, an object or a list in a message, and which of its parts are still untyped strings.
 
-    With an `origin` its values are strings, apart from the `fields` that steps have set. `declared_by` is the file or
+    With a `source` its values are strings, apart from the `fields` that steps have set. `declared_by` is the file or
     contract that has the `shape`. `path` leads to it in its document.
     """
 
-    origin: TextOrigin | None = None
+    source: TextSource | None = None
     shape: Shape = UNKNOWN_SHAPE
     declared_by: str = ""
     path: tuple[ShapeField, ...] = ()
@@ -76,7 +76,7 @@ class TextValue(Struct, frozen=True):
 
     @property
     def is_boolean(self) -> bool:
-        return self.origin is not None and self.shape.type == "boolean" and TEXT_KEY not in self.fields
+        return self.source is not None and self.shape.type == "boolean" and TEXT_KEY not in self.fields
 
     def at(self, keys: Iterable[str]) -> TextValue:
         """Returns the description of the nested field at this path of names."""
@@ -90,12 +90,12 @@ class TextValue(Struct, frozen=True):
         if name in self.fields:
             inner = self.fields[name]
             return inner if inner.copy else replace(inner, copy=copy)
-        if self.origin is None:
+        if self.source is None:
             return NO_TEXT
         if name == TEXT_KEY:
             return replace(self, shape=Shape(type=self.shape.type), fields={}, copy=copy)
         field = self.shape.field(name) or ShapeField(name, lambda: UNKNOWN_SHAPE)
-        return TextValue(self.origin, field.shape, self.declared_by, (*self.path, field), copy=copy)
+        return TextValue(self.source, field.shape, self.declared_by, (*self.path, field), copy=copy)
 
     def with_field(self, keys: Sequence[str], value: TextValue) -> TextValue:
         """The same value with another one at a path."""
@@ -109,7 +109,7 @@ class TextValue(Struct, frozen=True):
         contract's check. An earlier declaration stays.
         """
         fields = {name: inner.declared(shape.at([name]), declared_by) for name, inner in self.fields.items()}
-        if self.shape.known or self.origin is None:
+        if self.shape.known or self.source is None:
             return replace(self, fields=fields)
         return replace(self, shape=shape, declared_by=declared_by, fields=fields)
 
@@ -131,7 +131,7 @@ class TextValue(Struct, frozen=True):
         return [value for value in islice(self._walk(), MAX_VISITED_FIELDS) if value.is_boolean]
 
     def _walk(self) -> Iterator[TextValue]:
-        waiting = deque([self] if self.origin or self.fields else [])
+        waiting = deque([self] if self.source or self.fields else [])
         while waiting:
             value = waiting.popleft()
             yield value

@@ -152,11 +152,11 @@ class WrittenBody(Struct, frozen=True):
 
 
 class ContractMismatch(NamedTuple):
-    """A difference between the written body and a contract, at one field. `origin` is the map, or "set". `is_certain`
+    """A difference between the written body and a contract, at one field. `declarer` is the map, or "set". `is_certain`
     says that it holds for every message.
     """
 
-    origin: str
+    declarer: str
     path: Keys
     kind: Kind
     text: str
@@ -171,17 +171,22 @@ def find_differences(
     allowed, and the constants that are none of its codes.
     """
     given = [("set", _holding(path, value)) for path, value in output.sets.items()]
-    if body is not None and body.origin.startswith("map "):
-        given.insert(0, (body.origin, body.shape))
+    if body is not None and body.declarer.startswith("map "):
+        given.insert(0, (body.declarer, body.shape))
     is_wrapped = bool(output.root) and all(list(shape.fields()) != [output.root] for _, shape in given[:1])
     found: dict[tuple[Keys, str], ContractMismatch] = {}
-    for origin, shape in given:
+    for declarer, shape in given:
         whole = with_field(Shape(closed=True), [output.root], shape, least=1) if is_wrapped else shape
-        is_new_xml = origin != "set" and contract.values == "xml" and output.namespaces is not None
+        is_new_xml = declarer != "set" and contract.values == "xml" and output.namespaces is not None
         comparison = _Comparison(
-            origin, contract, {**prefixes, **(output.namespaces or {})} if is_new_xml else None, output.gets_namespaces
+            declarer,
+            contract,
+            {**prefixes, **(output.namespaces or {})} if is_new_xml else None,
+            output.gets_namespaces,
         )
-        for one in comparison.differences(whole, contract.shape, (), {"body": output.source}, is_sure=origin != "set"):
+        for one in comparison.differences(
+            whole, contract.shape, (), {"body": output.source}, is_sure=declarer != "set"
+        ):
             if not output.corrects(one.path[is_wrapped:], one.kind):
                 found.setdefault((one.path, one.text), one)
     return list(found.values())
@@ -203,12 +208,12 @@ class _Comparison:
     """
 
     def __init__(
-        self, origin: str, contract: KnownFields, namespaces: Mapping[str, str] | None, gets_namespaces: bool
+        self, declarer: str, contract: KnownFields, namespaces: Mapping[str, str] | None, gets_namespaces: bool
     ) -> None:
         self._gets_namespaces = gets_namespaces
         self._namespaces = namespaces
         self._missed_namespaces: set[str] = set()
-        self._origin = origin
+        self._declarer = declarer
         self._contract = contract
         self._is_xml = contract.values == "xml"
         self._seen: set[tuple[object, Shape]] = set()
@@ -230,7 +235,7 @@ class _Comparison:
         for value in given.limits.get("constants", ()):
             if is_outside_codes(value, wanted):
                 text = f"cannot be {format_json(value):.80}"
-                yield ContractMismatch(self._origin, above, "present", text, False, list_codes(wanted))
+                yield ContractMismatch(self._declarer, above, "present", text, False, list_codes(wanted))
         is_sure = is_sure and not given.type
         fields = {self._name(key, wanted): field for key, field in given.fields().items()}
         yield from self._missing(given, fields, wanted, above, is_sure=is_sure)
@@ -243,7 +248,7 @@ class _Comparison:
             elif self._contract.has_names(wanted, name) and wanted.lacks(name):
                 hint = f'did you mean "{near}"?' if (near := closest_name(name, wanted.fields())) else ""
                 is_certain = is_sure and field.least > 0
-                yield ContractMismatch(self._origin, (*above, name), "present", "is not allowed", is_certain, hint)
+                yield ContractMismatch(self._declarer, (*above, name), "present", "is not allowed", is_certain, hint)
 
     def _other_namespace(
         self, field: ShapeField, declared: ShapeField, owner: Shape, above: Keys
@@ -270,7 +275,7 @@ class _Comparison:
             right = next((name for name, uri in known.items() if uri == wanted and name != "default"), free)
             hint = f'write "{right}:{declared.name}", with {right} = "{wanted}" in [namespaces]'
         text = f"is in {f'the namespace {given}' if given else 'no namespace'}, which is wrong"
-        yield ContractMismatch(self._origin, (*above, declared.name), "present", text, False, hint)
+        yield ContractMismatch(self._declarer, (*above, declared.name), "present", text, False, hint)
 
     def _missing(
         self, given: Shape, fields: Mapping[str, ShapeField], wanted: Shape, above: Keys, *, is_sure: bool
@@ -287,15 +292,15 @@ class _Comparison:
                 hint = ""
                 if above and given.type and name.startswith("@"):
                     hint = f'write the value as {above[-1]}."#text", and add {above[-1]}."{name}" = {{ text = "..." }}'
-                yield ContractMismatch(self._origin, (*above, name), "absent", "is missing", is_sure, hint)
+                yield ContractMismatch(self._declarer, (*above, name), "absent", "is missing", is_sure, hint)
             elif name in fields and not fields[name].least and given.closed and is_there:
-                yield ContractMismatch(self._origin, (*above, name), "absent", "may be missing", False)
+                yield ContractMismatch(self._declarer, (*above, name), "absent", "may be missing", False)
         if not is_whole:
             return
         for branches in wanted.open_choices(fields):
             named = list(dict.fromkeys(map(" with ".join, branches)))
             text = " or ".join(named[:_MAX_NAMED_BRANCHES] + ["..."] * (len(named) > _MAX_NAMED_BRANCHES))
-            yield ContractMismatch(self._origin, above, "absent", f"needs {text}", False)
+            yield ContractMismatch(self._declarer, above, "absent", f"needs {text}", False)
 
     def _name(self, key: str, owner: Shape) -> str:
         """The name that the contract has for a key with a prefix or a namespace of XML."""

@@ -8,7 +8,14 @@ from esb.config.map_fields import Each, MapEntry, MapSpec, Place, expressions_of
 from esb.expressions import ExpressionProgram
 from esb.expressions.call_rules import depends_on_variable_name, index_findings
 from esb.expressions.environment import SHIPPED_FUNCTIONS
-from esb.expressions.generation.repetition_codegen import Names, compared_sizes, item_origin, loop_use, origin, spelling
+from esb.expressions.generation.repetition_codegen import (
+    Names,
+    compared_sizes,
+    item_path_of,
+    loop_use,
+    path_of,
+    spelling,
+)
 from esb.expressions.repetitions import is_length, letters_hint, loop_hint, size_hint
 from esb.expressions.selectors import is_selection
 from esb.expressions.syntax.macros import FOLDS, LOOP_FORMS
@@ -136,7 +143,7 @@ def _parts_used_as_lists(node: Any) -> Iterator[Any]:
 
 def field_names(node: Any, known: Mapping[str, Names]) -> Names:
     """The names of the path of a field below `body`; none for any other value."""
-    names = origin(node, known) if node is not None and node.type == "dyn" and not is_selection(node) else ()
+    names = path_of(node, known) if node is not None and node.type == "dyn" and not is_selection(node) else ()
     is_field = names[:1] == ("body",) and len(names) > 1 and names[-1] != ONE_ITEM
     return tuple(name for name in names if name != ONE_ITEM) if is_field else ()
 
@@ -156,11 +163,11 @@ def expressions_of_map(
         yield place, tree, known
         if isinstance(entry.value, Each) and entry.value.map in maps:
             inner = maps.pop(entry.value.map)
-            of_item = {**known, "item": item_origin(tree, known), "outer": known.get("item", ("body",))}
+            of_item = {**known, "item": item_path_of(tree, known), "outer": known.get("item", ("body",))}
             yield from ((*key, of_item) for key in parsed[1:])
             yield from expressions_of_map(inner.entries, maps, parse, of_item)
         elif entry.role == "let":
-            known = {**known, entry.path[0]: origin(tree, known)}
+            known = {**known, entry.path[0]: path_of(tree, known)}
 
 
 def nodes_of(node: Any, known: Mapping[str, Names]) -> Iterator[tuple[Any, Mapping[str, Names]]]:
@@ -168,7 +175,7 @@ def nodes_of(node: Any, known: Mapping[str, Names]) -> Iterator[tuple[Any, Mappi
     yield node, known
     inner = known
     if isinstance(node, Macro) and node.variables:
-        bound = (origin if node.name == "bind" else item_origin)(node.operand, known)
+        bound = (path_of if node.name == "bind" else item_path_of)(node.operand, known)
         inner = {**known, **dict.fromkeys(node.variables, ()), node.variables[-1]: bound}
     for part in children(node):
         yield from nodes_of(part, known if isinstance(node, Macro) and part is node.operand else inner)

@@ -210,7 +210,7 @@ def _record_address(merge: KeyMerge, place: Place, origin: Place, added: Values)
         base, path = map(merge.source_map.require_location, (origin, (*place[:-1], key)))
         merge.source_map.add(place, *path, Expansion(base, path, given=True, exact=False))
     else:
-        merge.record_origin(None, place, origin)
+        merge.record_location(None, place, origin)
 
 
 def _system_keys(adapters: list[Component[Any]]) -> set[str]:

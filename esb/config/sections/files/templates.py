@@ -161,7 +161,7 @@ class RouteTemplates:
         locations = dict(_written_places(own_values, place, source_map.require_location))
         source_map.set_folder(place, source_map.folder(place))
         for key, item in spec.route.items():
-            self._record_origin(item, ("template", value["template"], "route", key), (*place, key))
+            self._record_location(item, ("template", value["template"], "route", key), (*place, key))
         known = {key: given.get(key, one.default) for key, one in spec.params.items()}
         return overlay_values(
             fill_placeholders(spec.route, known), own_values, place, locations.__getitem__, source_map, self._components
@@ -179,7 +179,7 @@ class RouteTemplates:
             self._diagnostics.add((*place, "template"), "E272", message, "add a row to a lookup that has this template")
         return self.specs.get(name) if isinstance(name, str) else None
 
-    def _record_origin(self, value: Any, path: Place, place: Place) -> None:
+    def _record_location(self, value: Any, path: Place, place: Place) -> None:
         """Records the origin of every value of the route: its place in the template, or the place where its
         parameter was given."""
         source_map = self._diagnostics.source_map
@@ -194,7 +194,7 @@ class RouteTemplates:
         source_map.add(place, *source_map.require_location(given if is_given else preset), expansion)
         inner = value.items() if isinstance(value, Mapping) else enumerate(value) if isinstance(value, list) else ()
         for key, item in inner:
-            self._record_origin(item, (*path, key), (*place, key))
+            self._record_location(item, (*path, key), (*place, key))
 
 
 def _list_row_templates(merged: Mapping[str, Any]) -> set[str]:

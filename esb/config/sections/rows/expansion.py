@@ -82,7 +82,7 @@ class RowParts:
         own_cells = {key: cell for key, cell in (("off", row.off), ("was", row.was)) if cell}
         for kind, values in fill_placeholders(with_own_secrets(parts, used, row.name), row.values).items():
             self._sections[kind][row.name] = values if kind == CONNECTION else values | own_cells
-            self._record_origin(row, kind, values)
+            self._record_location(row, kind, values)
 
     def _check_row(self, row: RowSpec) -> bool:
         """Whether the name of a row is free, and its cells are plain values. Reports each cell that is not."""
@@ -113,7 +113,7 @@ class RowParts:
                 message = f'"{row.was}" is the name of {owner}, whose messages this row would get'
                 report_cell(row, "was", message, "write the row's own former name, or nothing", self._diagnostics)
 
-    def _record_origin(self, row: RowSpec, kind: str, values: Mapping[str, Any]) -> None:
+    def _record_location(self, row: RowSpec, kind: str, values: Mapping[str, Any]) -> None:
         """Lets a problem of a row's section name both the template and the row."""
         source_map = self._diagnostics.source_map
         origin: Place = ("template", row.template, kind)

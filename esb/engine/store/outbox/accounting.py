@@ -13,7 +13,7 @@ from msgspec import Struct
 from esb.engine.store.parts.registry import count_rows_of
 from esb.engine.store.sqlite.bulk_insert import BulkInsert
 
-ORIGIN_ENTRIES = {
+KIND_ENTRIES = {
     "source": "accepted",
     "part": "made part",
     "gathered": "made gathered",
@@ -50,7 +50,7 @@ IS_PROBE = "caller >= 'esb-probe ' AND caller < 'esb-probe!'"
 """The condition of the index on probe messages, word for word: SQLite uses the index only then."""
 
 Entry = tuple[str, str, int, str]
-"""The key of a count: its book, the route or target, the hour, and the origin or state that is counted."""
+"""The key of a count: its book, the route or target, the hour, and the kind or state that is counted."""
 
 
 def hour_of(created: float) -> int:
@@ -66,7 +66,7 @@ class AccountingEntries(Struct, eq=False):
     """By target: the change in the number and in the bytes of its waiting deliveries."""
 
     def add_message(self, route: str, created: float, entry: str, n: int = 1) -> None:
-        """Counts `n` messages of a route under an origin or an end state."""
+        """Counts `n` messages of a route under a kind or an end state."""
         self.add(("messages", route, hour_of(created), entry), n)
 
     def add_delivery(self, target: str, created: float, entry: str, n: int = 1) -> None:
@@ -188,7 +188,7 @@ def totals_balance(db: sqlite3.Connection) -> bool:
 
 
 Counts = Counter[tuple[str, str, str]]
-"""Counts by book, route or target, and origin or state."""
+"""Counts by book, route or target, and kind or state."""
 
 
 def _read_sums(db: sqlite3.Connection, hour: int) -> tuple[Counts, Counts]:
@@ -231,7 +231,7 @@ def _compare_received(written: Counts, pruned: Counts, received: Mapping[tuple[s
     """Compares the received counts with all rows, pruned ones included."""
     names = {(book, name) for book, name, _ in (*written, *received)}
     for book, name in sorted(names):
-        entries = tuple(ORIGIN_ENTRIES.values()) if book == "messages" else PLANNED_ENTRIES
+        entries = tuple(KIND_ENTRIES.values()) if book == "messages" else PLANNED_ENTRIES
         expected = sum(written[(book, name, entry)] for entry in entries)
         removed = sum(n for key, n in pruned.items() if key[:2] == (book, name))
         counted = received.get((book, name, ""), 0)
@@ -257,14 +257,14 @@ def _build_sums(written: Counts, unfinished: Mapping[tuple[str, str, str], int])
         if n:
             named.setdefault((book, name), {})[entry] = n
     for (book, name), entries in sorted(named.items()):
-        received: Iterable[str] = ORIGIN_ENTRIES.values() if book == "messages" else PLANNED_ENTRIES
+        received: Iterable[str] = KIND_ENTRIES.values() if book == "messages" else PLANNED_ENTRIES
         closed = CLOSED_STATES if book == "messages" else ENDED_STATES
         waiting = ("open",) if book == "messages" else WAITING_STATES
         yield AccountSums(
             book=book,
             name=name,
             entries=entries,
-            came=sum(entries.get(origin, 0) for origin in received),
+            came=sum(entries.get(kind, 0) for kind in received),
             closed=sum(entries.get(state, 0) for state in closed),
             left=sum(entries.get(state, 0) for state in waiting),
         )

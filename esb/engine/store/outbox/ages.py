@@ -15,7 +15,7 @@ from esb.engine.store.sqlite.selects import select_value
 from esb.engine.store.sqlite.uid_index import row_of
 from esb.message.csv.joined_rows import ORIGINALS_KEY
 
-_ORIGIN: Final = """SELECT m.parent, iif(m.made = 'call', NULL, m.part), a.age FROM message m
+_ANCESTOR: Final = """SELECT m.parent, iif(m.made = 'call', NULL, m.part), a.age FROM message m
 LEFT JOIN inherited_age a ON a.uid = m.uid WHERE m.id = ?"""
 """A called message has the number of its request in `part`, but is no newer than its caller."""
 _HAS_INHERITED: Final = "SELECT 1 FROM message JOIN inherited_age USING (uid) WHERE id = ?"
@@ -46,7 +46,7 @@ class LateArrival(NamedTuple):
     @classmethod
     def of(cls, age: Age) -> LateArrival | None:
         """Decodes when a message should have come in from its `age`, its place in the order of arrival, if it or its
-        origin was read late.
+        ancestor was read late.
 
         Returns None for any other age.
         """
@@ -127,7 +127,7 @@ def age_reader(db: sqlite3.Connection) -> Callable[[int], Age]:
         return age_of(row), read_originals(db, row)
 
     def age_of(row: int) -> Age:
-        parent, part, inherited = db.execute(_ORIGIN, (row,)).fetchone() or (None, None, None)
+        parent, part, inherited = db.execute(_ANCESTOR, (row,)).fetchone() or (None, None, None)
         if inherited:
             return tuple(json.loads(inherited))
         if parent is None:

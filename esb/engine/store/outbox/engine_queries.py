@@ -30,7 +30,7 @@ _DUE_NUMBERS = """SELECT json_group_array(id) FROM (SELECT id FROM delivery
 WHERE target = ? AND state = 'due' AND due IS NOT NULL AND due <= ? ORDER BY due, id)"""
 _WANTED = "json_each(?) wanted CROSS JOIN delivery d ON d.id = wanted.value"
 _STILL_DUE = f"SELECT d.id FROM {_WANTED} WHERE d.state = 'due' AND d.due <= ?"
-_ORIGINS = f"""SELECT d.id, coalesce(root.route, m.route) AS route, iif(?, hex(d.params), '') AS params FROM {_WANTED}
+_SHARES = f"""SELECT d.id, coalesce(root.route, m.route) AS route, iif(?, hex(d.params), '') AS params FROM {_WANTED}
 CROSS JOIN message m ON m.id = d.message LEFT JOIN message root ON root.id = m.root"""
 
 
@@ -89,12 +89,12 @@ def read_due_numbers(db: sqlite3.Connection, target: str, now: float) -> list[in
     return msgspec.json.decode(select_value(db, _DUE_NUMBERS, (target, now)), type=list[int])
 
 
-def read_origins(
+def read_shares(
     db: sqlite3.Connection, numbers: Sequence[int], *, with_values: bool
 ) -> Iterator[tuple[int, str, Mapping[str, str]]]:
     """Yields the number of each delivery, the route at which its message entered the bus, and its values."""
     parameters = (with_values, msgspec.json.encode(numbers))
-    for number, route, text in select_rows(db, "id, route, params", _ORIGINS, parameters):
+    for number, route, text in select_rows(db, "id, route, params", _SHARES, parameters):
         params = bytes.fromhex(text) or None
         if isinstance(db, SealingConnection):
             try:

@@ -64,8 +64,8 @@ def reclaim(transaction: Transaction, target: str, holder: str | None, limit: in
 
 
 def mark_taken_over(transaction: Transaction, pending_writes: Mapping[int, PendingWrite]) -> None:
-    """Marks new deliveries as possibly sent, if the idempotency key of their message or its origin was taken over from
-    a lost node, which may have sent them.
+    """Marks new deliveries as possibly sent, if the idempotency key of their message or its ancestor was taken over
+    from a lost node, which may have sent them.
 
     `pending_writes` are inserted already, and given by the row of the message that made them.
     """

@@ -7,7 +7,7 @@ A correction reaches only the called message. Bodies are numbered in their order
 import sqlite3
 from typing import Any, Final
 
-from esb.engine.store.records import SUCCESSOR_ORIGINS
+from esb.engine.store.records import SUCCESSOR_KINDS
 from esb.engine.store.sqlite.selects import Columns
 
 _CELLS: Final = Columns("id, uid, made, parent, route, coalesce(body, 0) AS original, coalesce(edited, 0) AS edit")
@@ -44,7 +44,7 @@ class MissedCorrections:
             if caller and passed_body and max(caller.edit, message.edit) > passed_body:
                 return caller
             return self._follow(caller, passed_body)
-        if message.edit or message.made not in SUCCESSOR_ORIGINS:
+        if message.edit or message.made not in SUCCESSOR_KINDS:
             return None
         if message.made == "gathered":
             return self._follow_members(message)

@@ -90,8 +90,8 @@ class Outdated(NamedTuple):
         if self.doubt:
             return f"sending {self.id} may overwrite a newer value: {self.doubt}"
         advice = f"to keep the newer value, discard {self.id}" if self.is_needless and self.has_arrived else ""
-        origin = f", that of {self.newer}" if self.newer else ""
-        return with_hint(f"sending {self.id} overwrites a newer value of its key{origin}", advice)
+        whose = f", that of {self.newer}" if self.newer else ""
+        return with_hint(f"sending {self.id} overwrites a newer value of its key{whose}", advice)
 
     @classmethod
     def of_mark(cls, name: str) -> Outdated:

@@ -58,7 +58,7 @@ END_SEVERITY = {"superseded": 1, "dropped": 2, "delivered": 3, "expired": 4, "de
 STATE_BY_SEVERITY: tuple[MessageState, ...] = ("done", "superseded", "dropped", "done", "expired", "dead")
 """The end state of a message, by the severity of its worst delivery."""
 
-_REPLYING_ORIGINS = frozenset(("call", "gathered", "route"))
+_REPLYING_KINDS = frozenset(("call", "gathered", "route"))
 
 HELD_STATES = ("quarantined", "unmatched", "dead")
 """Messages that ended so need attention."""
@@ -272,7 +272,7 @@ def add_messages(
             name = received_name(message.source)
             if name:
                 pending_write.file_names += ((row, fold_text(name)),)
-        if message.answer is not None or message.made in _REPLYING_ORIGINS:
+        if message.answer is not None or message.made in _REPLYING_KINDS:
             pending_write.reply_notices = _extended(pending_write.reply_notices, [(row, message.answer, "")])
         if message.once is not None:
             pending_write.handover_keys = _extended(pending_write.handover_keys, [_handover_key(message, message.once)])

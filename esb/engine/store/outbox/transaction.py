@@ -12,7 +12,7 @@ import msgspec
 from esb.engine.store.encryption.sealing import key_forms
 from esb.engine.store.kept_work import Kept
 from esb.engine.store.outbox import repairs
-from esb.engine.store.outbox.accounting import HOUR_S, ORIGIN_ENTRIES, WAITING_STATES, AccountingEntries, hour_of
+from esb.engine.store.outbox.accounting import HOUR_S, KIND_ENTRIES, WAITING_STATES, AccountingEntries, hour_of
 from esb.engine.store.outbox.facts import is_slip
 from esb.engine.store.outbox.parked_responses import with_parked_response
 from esb.engine.store.outbox.rows import (
@@ -226,7 +226,7 @@ class Transaction:
         stored = {row[_ID]: row for row in messages if row[_ID] in parts}
         for number, row in stored.items():
             further = parts[number].count - 1
-            self.entries.add_message(row[_ROUTE], row[_ACCEPTED_AT], ORIGIN_ENTRIES["part"], further)
+            self.entries.add_message(row[_ROUTE], row[_ACCEPTED_AT], KIND_ENTRIES["part"], further)
             if row[_STATE] != "open":  # a whole list delivers its rows
                 self.entries.add_message(row[_ROUTE], row[_ACCEPTED_AT], row[_STATE], further)
         for row in deliveries:
@@ -254,7 +254,7 @@ class Transaction:
         hours.update({row[_ID]: hour_of(row[_ACCEPTED_AT]) for row in messages})
         kinds = Counter([(row[_MADE], row[_ROUTE], hours[row[_ID]], row[_STATE]) for row in messages])
         for (made, route, hour, state), count in kinds.items():
-            self.entries.add_message(route, hour * HOUR_S, ORIGIN_ENTRIES[made], count)
+            self.entries.add_message(route, hour * HOUR_S, KIND_ENTRIES[made], count)
             if state != "open":
                 self.entries.add_message(route, hour * HOUR_S, state, count)
         for row in messages:

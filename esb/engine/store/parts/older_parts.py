@@ -10,7 +10,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from esb.engine.store.outbox.accounting import HOUR_S, ORIGIN_ENTRIES, PRUNED_PREFIX, WAITING_STATES
+from esb.engine.store.outbox.accounting import HOUR_S, KIND_ENTRIES, PRUNED_PREFIX, WAITING_STATES
 from esb.engine.store.outbox.rows import END_SEVERITY, HELD_STATES, STATE_BY_SEVERITY, pack, read_params
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.parts import registry
@@ -43,7 +43,7 @@ def take_over(transaction: Transaction) -> list[int]:
             for entry in ("planned", "delivered", PRUNED_PREFIX + "delivered"):
                 entries.add_delivery(name, hour * HOUR_S, entry, count)
         elif state not in HELD_STATES:
-            for entry in (ORIGIN_ENTRIES["part"], state, PRUNED_PREFIX + state):
+            for entry in (KIND_ENTRIES["part"], state, PRUNED_PREFIX + state):
                 entries.add_message(name, hour * HOUR_S, entry, count)
     return [row for (row,) in db.execute(_UNFINISHED).fetchall()]
 
@@ -118,7 +118,7 @@ def _count(transaction: Transaction, part: StoredPart, pieces: Sequence[Piece]) 
         if state == part.cells["state"] and state not in ("open", *HELD_STATES):
             entries.add_message(route, accepted_at, PRUNED_PREFIX + state, -count)
             continue
-        entries.add_message(route, accepted_at, ORIGIN_ENTRIES[part.cells["made"]], count)
+        entries.add_message(route, accepted_at, KIND_ENTRIES[part.cells["made"]], count)
         if state != "open":
             entries.add_message(route, accepted_at, state, count)
     for item in part.deliveries:

@@ -54,7 +54,7 @@ _SHARED = "shared"
 _UNREAD = "unread"
 """The state of a file whose first fault came after its split. It has no digests until the next file needs them."""
 _CLEAN = "clean"
-"""The state and the origin of a file without a fault so far. In its own origin it would slow every search."""
+"""The state and the sender of a file without a fault so far. Under its own sender it would slow every search."""
 Cell = tuple[bytes, bytes]
 """The digests of the meaning and of the format of a cell."""
 
@@ -68,16 +68,16 @@ AND NOT {HAS_RECIPIENTS} ORDER BY part"""
 # The key begins with the digest of the first good row, and ends with the name of the file.
 # `sha256` has the line and reason of the first bad row.
 _SAVE = "INSERT OR IGNORE INTO ledger (scope, key, sha256, message, state, expires) VALUES (?, ?, ?, ?, ?, ?)"
-_OF_ORIGIN = "scope IN (SELECT value FROM json_each(?2))"
+_OF_SENDER = "scope IN (SELECT value FROM json_each(?2))"
 _KEY = opened("l.key")
-_BY_ROW = f"""SELECT l.message FROM json_each(?1) j CROSS JOIN ledger l ON l.{_OF_ORIGIN} AND l.key > j.value || '/'
+_BY_ROW = f"""SELECT l.message FROM json_each(?1) j CROSS JOIN ledger l ON l.{_OF_SENDER} AND l.key > j.value || '/'
 AND l.key < j.value || '0' WHERE l.expires > ?3 ORDER BY l.expires DESC LIMIT ?4"""
-_SEALED_BY_ROW = f"""SELECT message FROM ledger l WHERE {_OF_ORIGIN} AND expires > ?3
+_SEALED_BY_ROW = f"""SELECT message FROM ledger l WHERE {_OF_SENDER} AND expires > ?3
 AND substr({_KEY}, 1, {2 * DIGEST_BYTES}) IN (SELECT value FROM json_each(?1)) ORDER BY expires DESC LIMIT ?4"""
 """Sealed keys have no ranges. This decrypts each key once, not once for each row of the file."""
-_BY_REASON = f"""SELECT message FROM ledger WHERE instr(?1, {opened("sha256")}) AND {_OF_ORIGIN} AND expires > ?3
+_BY_REASON = f"""SELECT message FROM ledger WHERE instr(?1, {opened("sha256")}) AND {_OF_SENDER} AND expires > ?3
 ORDER BY expires DESC LIMIT ?4"""
-_BY_NAME = f"""SELECT message FROM ledger l WHERE {_OF_ORIGIN} AND expires > ?3
+_BY_NAME = f"""SELECT message FROM ledger l WHERE {_OF_SENDER} AND expires > ?3
 ORDER BY substr({_KEY}, -length(?1)) = ?1 DESC, expires DESC LIMIT ?4"""
 _HAS_RELEASED = f"""SELECT 1 FROM message p JOIN message m ON m.parent = p.id
 WHERE p.id = {ROW_OF_UID} AND m.made = 'part'
@@ -144,7 +144,7 @@ def split_digests(digests: bytes) -> Iterator[bytes]:
     return (digests[at : at + DIGEST_BYTES] for at in range(0, len(digests), DIGEST_BYTES))
 
 
-def origin_of(route: str, source: Mapping[str, Any]) -> str:
+def sender_of(route: str, source: Mapping[str, Any]) -> str:
     """Returns the key under which faulty files are compared: their route and their folder. A file in another folder is
     of another sender, and corrects nothing.
     """
@@ -219,8 +219,8 @@ def save_file(transaction: Transaction, progress: StageProgress, file: SplitFile
         _forget(db, own.uid)
         late = len(own.bad.keys() - bad.keys())
         faulty = msgspec.structs.replace(faulty, bad=bad | own.bad, late=late, shared=own.shared, returned=own.returned)
-    origin = origin_of(message.route, message.source) if faulty.bad or is_cut_off else _CLEAN
-    _save(db, origin, faulty, transaction.now + file.lifetime_s)
+    sender = sender_of(message.route, message.source) if faulty.bad or is_cut_off else _CLEAN
+    _save(db, sender, faulty, transaction.now + file.lifetime_s)
 
 
 def _end_corrected(transaction: Transaction, row: int, file: SplitFile) -> None:
@@ -262,12 +262,12 @@ def _forget(db: sqlite3.Connection, uid: str) -> None:
     db.execute(f"DELETE FROM ledger WHERE {_OF_FILE}", (_entry_name(uid),))
 
 
-def _save(db: sqlite3.Connection, origin: str, file: FaultyFile, expires: float) -> None:
+def _save(db: sqlite3.Connection, sender: str, file: FaultyFile, expires: float) -> None:
     first = next((item for part, item in enumerate(split_digests(file.digests), 1) if part not in file.bad), b"")
     first_bad = db.execute(f"{_BAD} LIMIT 1", (file.row,)).fetchall() if file.bad else ()
     returned = next((_returned_text(reason, trace) for _, _, reason, trace in first_bad), file.returned or None)
-    name = stored_name(db, (_entry_name(origin), f"{first.hex()}/{file.uid}{_key_ending(file.name)}"))
-    state = _CLEAN if origin == _CLEAN else "open" if file.digests else _UNREAD
+    name = stored_name(db, (_entry_name(sender), f"{first.hex()}/{file.uid}{_key_ending(file.name)}"))
+    state = _CLEAN if sender == _CLEAN else "open" if file.digests else _UNREAD
     if db.execute(_SAVE, (*name, returned, _entry_name(file.uid), state, expires)).rowcount:
         _update(db, file)
 
@@ -304,27 +304,27 @@ def add_late_fault(transaction: Transaction, row: int, *, is_shared: bool = Fals
     if not file_name(source):
         return
     name = stored_name(db, (entry, f"{_LATE}/{part}"))
-    origin = origin_of(route, source)
+    sender = sender_of(route, source)
     found = db.execute(_FIRST_PIECE, (entry, name[0])).fetchone()
     state, expires = found or (_UNREAD, transaction.now + UNREAD_LIFETIME_S)
     returned = _returned_text(*db.execute(_REASON_AND_TRACE, (row,)).fetchone())
     if found is None:
-        _save(db, origin, FaultyFile(uid, whole_row, file_name(source), b"", {}, False, returned=returned), expires)
+        _save(db, sender, FaultyFile(uid, whole_row, file_name(source), b"", {}, False, returned=returned), expires)
     added = db.execute(_ADD_PIECE, (*name, entry, pack((_SHARED if is_shared else _LATE, part, row)), expires + 1))
     if added.rowcount and returns and not is_shared:
         unreturned_rows.add(transaction, receiving_source(source, route), uid, row)
     file = read_file(db, uid) if state == _CLEAN else None
     if file is not None:
         _forget(db, uid)
-        _save(db, origin, msgspec.structs.replace(file, returned=returned), expires)
+        _save(db, sender, msgspec.structs.replace(file, returned=returned), expires)
 
 
-def find_unread(db: sqlite3.Connection, origin: str) -> list[str]:
+def find_unread(db: sqlite3.Connection, sender: str) -> list[str]:
     """The uids of the faulty files that have no digests yet."""
-    return [entry.removeprefix(_entry_name("")) for (entry,) in db.execute(_UNREAD_FILES, (_scopes(db, origin),))]
+    return [entry.removeprefix(_entry_name("")) for (entry,) in db.execute(_UNREAD_FILES, (_scopes(db, sender),))]
 
 
-def save_digests(transaction: Transaction, origin: str, uid: str, rows: SplitFile) -> None:
+def save_digests(transaction: Transaction, sender: str, uid: str, rows: SplitFile) -> None:
     """Saves the row digests of a faulty file that had none, because its first fault came after its split. If `rows` has
     none either, the file is forgotten.
     """
@@ -335,7 +335,7 @@ def save_digests(transaction: Transaction, origin: str, uid: str, rows: SplitFil
     _forget(db, uid)
     if rows.digests:
         file = msgspec.structs.replace(file, digests=rows.digests, likenesses=rows.likenesses, cells=rows.cells)
-        _save(db, origin, file, transaction.now + rows.lifetime_s)
+        _save(db, sender, file, transaction.now + rows.lifetime_s)
 
 
 def _key_ending(name: str) -> str:
@@ -432,37 +432,37 @@ def _save_handled(db: sqlite3.Connection, rows: Sequence[int]) -> None:
         rows = [file.earlier[row] for row in rows if row in file.earlier]
 
 
-def has_files(db: sqlite3.Connection, origin: str) -> bool:
-    """Whether any faulty file of this origin is remembered."""
+def has_files(db: sqlite3.Connection, sender: str) -> bool:
+    """Whether any faulty file of this sender is remembered."""
     query = "SELECT 1 FROM ledger WHERE scope IN (SELECT value FROM json_each(?)) LIMIT 1"
-    return db.execute(query, (_scopes(db, origin),)).fetchone() is not None
+    return db.execute(query, (_scopes(db, sender),)).fetchone() is not None
 
 
-def _scopes(db: sqlite3.Connection, origin: str) -> str:
-    return msgspec.json.encode(scope_forms(db, _entry_name(origin))).decode()
+def _scopes(db: sqlite3.Connection, sender: str) -> str:
+    return msgspec.json.encode(scope_forms(db, _entry_name(sender))).decode()
 
 
-def find_by_rows(db: sqlite3.Connection, origin: str, digests: bytes, now: float) -> list[str]:
+def find_by_rows(db: sqlite3.Connection, sender: str, digests: bytes, now: float) -> list[str]:
     """The uids of the newest faulty files whose first good row is one of these."""
     query = _SEALED_BY_ROW if cipher_of(db).is_on else _BY_ROW
-    return _find(db, query, msgspec.json.encode({item.hex() for item in split_digests(digests)}).decode(), origin, now)
+    return _find(db, query, msgspec.json.encode({item.hex() for item in split_digests(digests)}).decode(), sender, now)
 
 
-def find_by_name(db: sqlite3.Connection, origin: str, name: str, now: float) -> list[str]:
+def find_by_name(db: sqlite3.Connection, sender: str, name: str, now: float) -> list[str]:
     """The uids of the newest faulty files. Files of this name come first."""
-    return _find(db, _BY_NAME, _key_ending(name), origin, now)
+    return _find(db, _BY_NAME, _key_ending(name), sender, now)
 
 
-def find_by_reason(db: sqlite3.Connection, origin: str, head: bytes, now: float) -> list[str]:
+def find_by_reason(db: sqlite3.Connection, sender: str, head: bytes, now: float) -> list[str]:
     """Returns the uids of the newest faulty files that a returned file may correct: the line and reason of their first
     bad row are in its `head`.
     """
     letters = _letters(head)
-    return _find(db, _BY_REASON, letters, origin, now) if b"reason" in letters else []
+    return _find(db, _BY_REASON, letters, sender, now) if b"reason" in letters else []
 
 
-def _find(db: sqlite3.Connection, query: str, wanted: str | bytes, origin: str, now: float) -> list[str]:
-    found = db.execute(query, (wanted, _scopes(db, origin), now, MAX_COMPARED_FILES))
+def _find(db: sqlite3.Connection, query: str, wanted: str | bytes, sender: str, now: float) -> list[str]:
+    found = db.execute(query, (wanted, _scopes(db, sender), now, MAX_COMPARED_FILES))
     return [entry.removeprefix(_entry_name("")) for (entry,) in found]
 
 

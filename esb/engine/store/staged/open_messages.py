@@ -34,7 +34,7 @@ AND NOT {is_at_step("m.stage", "fold", "fold-here", "parts", "remote")}"""
 _OPEN = f"{_ACTIVE} WHERE {_IS_OPEN} AND m.id > ? ORDER BY m.id LIMIT ?"
 _OPEN_AMONG = f"""SELECT {_TO_PLAN} FROM json_each(?) wanted CROSS JOIN message m ON m.id = wanted.value {_JOINS}
 WHERE {_IS_OPEN} ORDER BY wanted.key"""
-_OPEN_ORIGINS = f"""SELECT m.id, m.route, coalesce(root.route, m.route) AS origin
+_OPEN_SHARES = f"""SELECT m.id, m.route, coalesce(root.route, m.route) AS first_route
 FROM message m INDEXED BY message_active LEFT JOIN message root ON root.id = m.root
 WHERE {_IS_OPEN} AND m.id > ? ORDER BY m.id LIMIT ?"""
 _STAGED = f"{_ACTIVE} WHERE {_IS_ACTIVE} AND m.stage GLOB ? AND m.id > ? ORDER BY m.id LIMIT ?"
@@ -63,9 +63,9 @@ def open_messages_among(
     return _open_messages(db, _select_to_plan(db, _OPEN_AMONG, msgspec.json.encode(rows).decode()), file)
 
 
-def read_open_origins(db: sqlite3.Connection, limit: int, after: int) -> list[tuple[int, str, str]]:
+def read_open_shares(db: sqlite3.Connection, limit: int, after: int) -> list[tuple[int, str, str]]:
     """Returns the row and the route of each open message, and the route at which it entered the bus, in order."""
-    return db.execute(_OPEN_ORIGINS, (after, limit)).fetchall()
+    return db.execute(_OPEN_SHARES, (after, limit)).fetchall()
 
 
 def read_staged(

@@ -5,14 +5,14 @@ from typing import Final
 
 from esb.engine.store.outbox.facts import IS_TO_RECIPIENT
 from esb.engine.store.outbox.rows import HELD_STATES
-from esb.engine.store.records import SUCCESSOR_ORIGINS
+from esb.engine.store.records import SUCCESSOR_KINDS
 from esb.engine.store.sqlite.selects import select_value
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID
 
 WITH_SUCCESSORS: Final = f"""WITH RECURSIVE down (id, made, route, stage, state, reason) AS (
 SELECT id, made, route, stage, state, reason FROM message WHERE id = :top
 UNION ALL SELECT m.id, m.made, m.route, m.stage, m.state, m.reason FROM message m JOIN down ON m.parent = down.id
-WHERE m.made IN {SUCCESSOR_ORIGINS})"""
+WHERE m.made IN {SUCCESSOR_KINDS})"""
 """Defines `down`: the message `:top`, and all that go on in its place."""
 _IN_GROUP: Final = f"""{WITH_SUCCESSORS} SELECT 1 FROM message m WHERE m.id = :top AND (m.state = 'gathered'
 OR (m.state = 'split' AND m.parts > 0 AND EXISTS (SELECT 1 FROM down WHERE 'gathered' IN (state, made))))"""

@@ -16,7 +16,7 @@ from esb.engine.store.outbox.facts import IS_TO_RECIPIENT
 from esb.engine.store.outbox.idempotency import ledger
 from esb.engine.store.outbox.rows import AWAITS_PARTS, HELD_STATES, NO_REPLY, unpack_response
 from esb.engine.store.outbox.transaction import Transaction
-from esb.engine.store.records import SUCCESSOR_ORIGINS
+from esb.engine.store.records import SUCCESSOR_KINDS
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID, find_row
 from esb.engine.store.staged import step_requests
 from esb.engine.store.staged.passed_work import WITH_SUCCESSORS
@@ -26,8 +26,8 @@ from esb.plugin.targets import Reply
 
 _TOP = f"""WITH RECURSIVE up (id, parent, made, stage) AS (SELECT id, parent, made, stage FROM message WHERE id = ?
 UNION ALL SELECT m.id, m.parent, m.made, up.stage || m.stage FROM message m JOIN up ON m.id = up.parent
-WHERE up.made IN {SUCCESSOR_ORIGINS}) SELECT m.id, m.uid, m.made, m.route, m.accepted_at, up.stage FROM up
-JOIN message m ON m.id = up.id WHERE up.made NOT IN {SUCCESSOR_ORIGINS}"""
+WHERE up.made IN {SUCCESSOR_KINDS}) SELECT m.id, m.uid, m.made, m.route, m.accepted_at, up.stage FROM up
+JOIN message m ON m.id = up.id WHERE up.made NOT IN {SUCCESSOR_KINDS}"""
 _QUESTION = """SELECT d.id, d.message, d.nr, d.target, d.state, d.expires FROM message c
 JOIN delivery d ON d.message = c.parent AND d.target = ? || c.route AND d.nr = c.part
 WHERE c.id = ?"""

@@ -14,7 +14,7 @@ from esb.engine.store.outbox.rows import part_line, unpack_values
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.staged import inherited
-from esb.engine.store.staged.faulty_files import origin_of
+from esb.engine.store.staged.faulty_files import sender_of
 from esb.engine.store.staged.stages import OpenMessage
 
 MAX_ORIGINALS: Final = 5000
@@ -43,7 +43,7 @@ def find_originals(db: sqlite3.Connection, returned: OpenMessage, head: bytes) -
     head, name = head.replace(b"\0", b""), received_name(returned.source)  # UTF-16 has these bytes
     words = set(_WORD.findall(head))
     stem = _stem(name)
-    origin = origin_of(returned.route, returned.source)
+    sender = sender_of(returned.route, returned.source)
     # A cell or the error of a database may name a line too.
     lines = [list(map(int, reversed(found))) for found in map(_LINE.findall, head.splitlines()) if found]
     may_lack_lines = not lines or ".bad." in name
@@ -59,7 +59,7 @@ def find_originals(db: sqlite3.Connection, returned: OpenMessage, head: bytes) -
             cells = {row: set(_WORD.findall((raw or b"").replace(b"\0", b""))) for row, _, raw, _ in bad}
             own = set[bytes]().union(*cells.values())
             likeness = len(own & words) / (len(own | words) or 1)
-            fit = (origin_of(returned.route, source) == origin, len(named), has_name, likeness, file)
+            fit = (sender_of(returned.route, source) == sender, len(named), has_name, likeness, file)
             if fit > best[0]:
                 best = fit, [*dict.fromkeys([*(named or _pair_by_cells(cells, head)), *cells])]
     return best[1]

@@ -45,7 +45,7 @@ from esb.plugin.sources import RefusedRows
 GUARD_LIFETIME_S: Final = 60.0
 """How long the keys that a guard has read stay in memory."""
 
-Origin = tuple[int, Mapping[str, Any]]
+SourceRow = tuple[int, Mapping[str, Any]]
 """The row of a message that gets deliveries or parts, and their `source`."""
 _FAILED: Final = f"""SELECT c.id, c.reason, d.error FROM message c JOIN delivery d
 ON d.message = c.parent AND d.target = '{ROUTE_PREFIX}' || c.route AND d.nr = c.part
@@ -105,9 +105,9 @@ class StagedMessages:
         """A stored message with its body, if that is not pruned."""
         return await self._readers.read(message_with_answers, uid, self._files.file)
 
-    async def save_digests(self, origin: str, uid: str, rows: SplitFile) -> None:
+    async def save_digests(self, sender: str, uid: str, rows: SplitFile) -> None:
         """Commits the digests of a file whose rows were refused after its split."""
-        await self._writer.enqueue_transaction(lambda it: faulty_files.save_digests(it, origin, uid, rows))
+        await self._writer.enqueue_transaction(lambda it: faulty_files.save_digests(it, sender, uid, rows))
 
     async def save_progress(self, progress: StageProgress) -> list[StoredDelivery]:
         """Commits one chunk of a message's planning as a whole; returns the deliveries that are due. Raises
@@ -151,9 +151,9 @@ class StagedMessages:
         prepared = [await self._prepare_progress(progress) for progress in change.progress]
         made = [(parent, await self._body_rows.write_message(new)) for parent, new in change.made]
         ready = replace(change, progress=prepared, made=made)
-        origins = [(item.message.row, item.message.source) for item in prepared]
-        origins += [(parent, new.source) for parent, new in made]
-        return await self._commit(lambda transaction: aggregates.commit(transaction, ready), origins)
+        sources = [(item.message.row, item.message.source) for item in prepared]
+        sources += [(parent, new.source) for parent, new in made]
+        return await self._commit(lambda transaction: aggregates.commit(transaction, ready), sources)
 
     async def mark_returned(self, file: OpenMessage, head: bytes) -> OpenMessage:
         """Marks a file of returned rows so that its rows get the age of the bad rows that they correct, and are checked
@@ -222,23 +222,23 @@ class StagedMessages:
         return found is not None and found[1]
 
     async def _commit(
-        self, change: Callable[[Transaction], list[StoredDelivery]], origins: Sequence[Origin]
+        self, change: Callable[[Transaction], list[StoredDelivery]], sources: Sequence[SourceRow]
     ) -> list[StoredDelivery]:
         """Commits the change. Deliveries of released messages pass the guard for newer values in the same commit."""
-        if (found := await self._open_guard(origins)) is None:
+        if (found := await self._open_guard(sources)) is None:
             return await self._writer.enqueue_transaction(change)
         return await self._writer.enqueue_transaction(
             lambda transaction: found[0].hold_outdated(transaction, change(transaction))
         )
 
-    async def _open_guard(self, origins: Sequence[Origin]) -> tuple[NewerValues, bool] | None:
+    async def _open_guard(self, sources: Sequence[SourceRow]) -> tuple[NewerValues, bool] | None:
         """Returns the checker (`NewerValues`) that keeps the released ones among these messages from overwriting newer
         values, and whether later values exist. Returns None if none is released.
 
         The messages of one release share a guard, because its first reading is long. A later release gets a new one,
         since it may have revived a newer value.
         """
-        released = [(source, row) for row, source in origins if RELEASED_KEY in source]
+        released = [(source, row) for row, source in sources if RELEASED_KEY in source]
         if not released or self.new_guard is None:
             return None
         is_attended, number = max((UNATTENDED_KEY not in source, source[RELEASED_KEY]) for source, _ in released)

@@ -12,14 +12,14 @@ from esb.engine.store.outbox.facts import IS_REQUEST
 from esb.engine.store.outbox.idempotency import ledger
 from esb.engine.store.outbox.rows import HELD_STATES, unpack_values
 from esb.engine.store.outbox.transaction import Transaction
-from esb.engine.store.records import AWAITED_ORIGINS, REFUSED_VALUES, StoredDelivery
+from esb.engine.store.records import AWAITED_KINDS, REFUSED_VALUES, StoredDelivery
 from esb.engine.store.sqlite.selects import Columns
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID
 
 _UNFINISHED_STATES: Final = ("open", *HELD_STATES)
 _FAMILY: Final = f"""WITH RECURSIVE family (id) AS (SELECT {ROW_OF_UID} UNION ALL
 SELECT m.id FROM family CROSS JOIN message m ON m.parent = family.id
-WHERE m.made IN {AWAITED_ORIGINS} AND m.route IN (SELECT value FROM json_each(?)))"""
+WHERE m.made IN {AWAITED_KINDS} AND m.route IN (SELECT value FROM json_each(?)))"""
 _MESSAGE: Final = Columns("m.id, m.state, m.reason")
 _UNFINISHED: Final = f"""{_FAMILY} SELECT {_MESSAGE} FROM family CROSS JOIN message m ON m.id = family.id
 WHERE m.state IN {_UNFINISHED_STATES}"""

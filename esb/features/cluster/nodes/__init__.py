@@ -1,6 +1,6 @@
 """The nodes of a group, which share the work over RabbitMQ.
 
-Each delivery stays in the outbox of the node that accepted its message, its origin node. `publisher.py` sends a copy to
-the queue of the target, `consumer.py` passes it to a lane at any node, `receipts.py` returns the outcome, and
-`sent_deliveries.py` writes it at the origin node. Begin with `group_node.py`, which connects these parts.
+Each delivery stays in the outbox of its accepting node, which took the message from its source. `publisher.py` sends a
+copy to the queue of the target, `consumer.py` passes it to a lane at any node, `receipts.py` returns the outcome, and
+`sent_deliveries.py` writes it at the accepting node. Begin with `group_node.py`, which connects these parts.
 """

@@ -1,7 +1,7 @@
 """Receives the deliveries of one target from the broker and passes them to its lane.
 
 A frame is acknowledged when all its deliveries have an outcome on disk, so that the broker sends it again if this node
-dies. Deliveries without a lane return to their origin node.
+dies. Deliveries without a lane return to their accepting node.
 """
 
 import asyncio
@@ -36,9 +36,9 @@ log = logging.getLogger("esb.cluster")
 PREFETCH_FRAMES = 2
 """Frames of one queue that are received before the first is acknowledged."""
 MAX_HOLD_S = 30.0
-"""Seconds after which deliveries of a frame that were not started return to their origin node."""
+"""Seconds after which deliveries of a frame that were not started return to their accepting node."""
 RESEND_DELAY_S = 5.0
-"""Seconds after which the origin node sends such a delivery again."""
+"""Seconds after which the accepting node sends such a delivery again."""
 CHECK_INTERVAL_S = 1.0
 """Seconds between two checks for old deliveries and for a pause of the target."""
 STOP_POLL_S = 0.02
@@ -46,7 +46,7 @@ STOP_POLL_S = 0.02
 
 
 class DeliveryConsumer:
-    """Feeds one lane with deliveries from the broker, and reports their outcomes to their origin nodes.
+    """Feeds one lane with deliveries from the broker, and reports their outcomes to their accepting nodes.
 
     It is the lane's `DeliveryQueue` and its `Outcomes`, also for local deliveries that are too large for the broker.
     `wait_until_free` returns when no other consumer of this node uses a queue.
@@ -132,7 +132,7 @@ class DeliveryConsumer:
 
     async def rest_of_batch(self, delivery: StoredDelivery) -> tuple[list[StoredDelivery], bool]:
         """The other deliveries of the same batch, which arrived in the same frame. The id of the batch is derived from
-        the deliveries that are here: the outcome of others is known to their origin node only."""
+        the deliveries that are here: the outcome of others is known to their accepting node only."""
         batch = [item for item in self._ready.rows if item.batch == delivery.batch]
         self._ready.rows = deque(item for item in self._ready.rows if item.batch != delivery.batch)
         return batch, False
@@ -168,7 +168,7 @@ class DeliveryConsumer:
             await self._cancel_all()
 
     async def drain(self, is_needed: Callable[[], Awaitable[bool]]) -> None:
-        """Consumes queues without a lane as long as `is_needed`, and returns their deliveries to the origin nodes."""
+        """Consumes queues without a lane as long as `is_needed`, and returns deliveries to their accepting nodes."""
         self._is_draining = True
         try:
             self._consume()
@@ -214,7 +214,7 @@ class DeliveryConsumer:
         self._return_old(0.0)
 
     async def stop(self) -> None:
-        """Returns when every delivery from the broker has an outcome or is being returned to its origin node."""
+        """Returns when every delivery from the broker has an outcome or is being returned to its accepting node."""
         self._is_stopping = True
         await self._pause_consuming()
         while self._unpacking_count or not self._frames.idle:
@@ -233,7 +233,7 @@ class DeliveryConsumer:
         self._key_order.clear()
 
     def _return_old(self, min_age: float) -> None:
-        """Returns deliveries that were not started within `min_age` seconds to their origin nodes."""
+        """Returns deliveries that were not started within `min_age` seconds to their accepting nodes."""
         since = asyncio.get_running_loop().time() - min_age
         old = [row for row in self._ready.rows if row.row < 0 and self._received_at(row) <= since]
         returned = {row.row for row in old}
@@ -241,20 +241,20 @@ class DeliveryConsumer:
         for row in old:
             self._return_row(row, self._resend_delay(row))
         waiting = [(key, row) for key, row in self._key_order.waiting() if self._received_at(row) <= since]
-        for key, node in {(key, self._origin_node(row)) for key, row in waiting}:
+        for key, node in {(key, self._accepting_node(row)) for key, row in waiting}:
             self._return_waiting(key, node)
 
     def _resend_delay(self, delivery: StoredDelivery) -> float:
         """Seconds until the delivery may be sent again. When the lane ends, this node's own deliveries are due at once:
         they go to other queues or nodes. Deliveries of other nodes wait, or they could return here in a loop."""
         is_ending = self._is_stopping or self._is_draining
-        return 0.0 if is_ending and self._origin_node(delivery) == self._store.node else RESEND_DELAY_S
+        return 0.0 if is_ending and self._accepting_node(delivery) == self._store.node else RESEND_DELAY_S
 
     def _received_at(self, delivery: StoredDelivery) -> float:
         entry = self._frames.get(delivery.row)
         return 0.0 if entry is None else entry[0].received_at
 
-    def _origin_node(self, delivery: StoredDelivery) -> str:
+    def _accepting_node(self, delivery: StoredDelivery) -> str:
         entry = self._frames.get(delivery.row)
         return "" if entry is None else entry[0].node
 
@@ -299,7 +299,7 @@ class DeliveryConsumer:
         for number, item in self._frames.add(frame, content.node, [*ended, *fresh, *blocked]):
             row = from_wire(item, self.target, number)
             if item.row in known_receipts:
-                # The origin node sent it again: the receipt was lost.
+                # The accepting node sent it again: the receipt was lost.
                 self._settle_until_written(self._repeat_outcome(row, known_receipts[item.row]))
             elif not has_content:
                 self._return_row(row, RESEND_DELAY_S)
@@ -352,7 +352,7 @@ class DeliveryConsumer:
 
     def settle(self, item: Settlement) -> asyncio.Future[SettlementResult]:
         """Writes an outcome: in this store for a delivery of this node, otherwise as a receipt that is sent to the
-        origin node."""
+        accepting node."""
         row = item.delivery
         if row.row > 0:
             return self._sent_deliveries.settle_local(item)
@@ -433,8 +433,8 @@ class DeliveryConsumer:
         if _failed(done) or current is None:
             return
         if not item.counts and current[1].due != answered.due:
-            # The delivery was sent again meanwhile. Without an attempt, the origin node accepts only a receipt for the
-            # newest copy.
+            # The delivery was sent again meanwhile. Without an attempt, the accepting node accepts only a receipt for
+            # the newest copy.
             self._settle_until_written(item)
             return
         self._frames.mark_settled(row.row)
@@ -449,7 +449,7 @@ class DeliveryConsumer:
         write_until_done(partial(self.settle, item), f"the outcome of {item.delivery.id}")
 
     def _return_row(self, delivery: StoredDelivery, after: float = 0.0) -> None:
-        """Returns a delivery that was not started to its origin node, which sends it again. If its frame was
+        """Returns a delivery that was not started to its accepting node, which sends it again. If its frame was
         redelivered, another node may have started it."""
         entry = self._frames.get(delivery.row)
         maybe_sent = entry is not None and entry[0].frame.redelivered
@@ -460,8 +460,8 @@ class DeliveryConsumer:
 
     def _return_waiting(self, key: str, node: str) -> None:
         """Returns the deliveries that wait behind a returned one of the same order key, so that their order starts anew
-        at the origin node."""
-        for row in self._key_order.remove_waiting(key, lambda row: self._origin_node(row) == node):
+        at the accepting node."""
+        for row in self._key_order.remove_waiting(key, lambda row: self._accepting_node(row) == node):
             self._return_row(row)
 
     def begin(self, rows: Sequence[StoredDelivery]) -> Sequence[int]:
@@ -488,8 +488,8 @@ def split_blocked(
 ) -> tuple[Sequence[WireDelivery], Sequence[WireDelivery]]:
     """Splits received deliveries into those that may start, and those that would break the order of their key.
 
-    A delivery is blocked while an earlier one of its order key is open again at its origin node. A part whose first row
-    was erased is returned like a blocked one, so that its other rows are sent again.
+    A delivery is blocked while an earlier one of its order key is open again at its accepting node. A part whose first
+    row was erased is returned like a blocked one, so that its other rows are sent again.
     """
     fresh: list[WireDelivery] = []
     blocked: list[WireDelivery] = []

@@ -242,7 +242,7 @@ class GroupNode:
     def lane_source(self, spec: TargetSpec) -> LaneSource:
         """Returns the input of a target's dispatcher (its lane): a consumer of the target's queues at the broker.
 
-        The origin node notifies the sender when the receipt arrives, so that the lane has no pending replies.
+        The accepting node notifies the sender when the receipt arrives, so that the lane has no pending replies.
         """
         consumer = self.consumer(spec)
         return LaneSource(
@@ -517,7 +517,7 @@ class GroupNode:
         await self.broker.acknowledge(frame)
 
     async def _on_dead_frame(self, frame: ReceivedFrame) -> None:
-        """Marks the deliveries of a frame that the broker dead-lettered as dead at their origin node. An unreadable
+        """Marks the deliveries of a frame that the broker dead-lettered as dead at their accepting node. An unreadable
         frame is saved to a file."""
         try:
             content, _ = self.frames.decode_deliveries(frame.body)

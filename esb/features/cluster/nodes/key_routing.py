@@ -19,7 +19,7 @@ from esb.engine.staged.aggregation_state import Arrival
 from esb.engine.store.outbox.facts import Stage
 from esb.engine.store.outbox.rows import MESSAGE_CELLS, PendingWrite, add_messages, pack
 from esb.engine.store.outbox.transaction import Transaction
-from esb.engine.store.records import MessageOrigin, NewDelivery, NewMessage, StoredDelivery
+from esb.engine.store.records import MessageKind, NewDelivery, NewMessage, StoredDelivery
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID
 from esb.engine.store.staged.key_owners import KEY_OWNER_PREFIX, forwarded_id
 from esb.engine.store.store import Store
@@ -68,7 +68,7 @@ class ForwardedState(Struct, frozen=True, kw_only=True):
     """
 
     step: str
-    made: MessageOrigin
+    made: MessageKind
     caller: str
     source: dict[str, Any]
     trace: bytes

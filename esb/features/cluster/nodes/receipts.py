@@ -1,5 +1,5 @@
 """Receipts with the outcomes of other nodes' deliveries: stored here before the frame is acknowledged, then sent to the
-origin node."""
+accepting node."""
 
 import asyncio
 import itertools
@@ -44,12 +44,12 @@ _encode = msgspec.msgpack.Encoder(enc_hook=str).encode
 _decode = msgspec.msgpack.Decoder(list[DeliveryReceipt]).decode
 
 SendingKey = tuple[str, str, int, int, float]
-"""One sending of a delivery: its origin node, message and row, the number of earlier attempts, and the time at which an
-operator released it."""
+"""One sending of a delivery: its accepting node, message and row, the number of earlier attempts, and the time at which
+an operator released it."""
 
 
 class PendingReceipt(Struct, frozen=True):
-    """A receipt to be stored. `written` is resolved when it is on disk, `on_sent` is called when the origin node's
+    """A receipt to be stored. `written` is resolved when it is on disk, `on_sent` is called when the accepting node's
     queue has it."""
 
     node: str
@@ -103,8 +103,8 @@ class Receipts:
         return self._known.get(sending_key(node, item))
 
     def add(self, node: str, receipt: DeliveryReceipt, on_sent: Callable[[], None]) -> asyncio.Future[SettlementResult]:
-        """Queues a receipt. The future is resolved when it is on disk; `on_sent` is called when the origin node's queue
-        has it. A response that is too large for the broker is left out: the sender learns the outcome only."""
+        """Queues a receipt. The future is resolved when it is on disk; `on_sent` is called when the accepting node's
+        queue has it. A response that is too large for the broker is left out: the sender learns the outcome only."""
         if receipt.reply is not None and len(receipt.reply) > MAX_ANSWER_BYTES:
             receipt = replace(receipt, reply=None)
         if len(receipt.response or b"") + len(receipt.reply or b"") > MAX_ANSWER_BYTES:

@@ -25,7 +25,7 @@ class UnackedFrames:
     """Tracks the deliveries of received frames, and acknowledges each frame when it is finished.
 
     Gives each delivery a negative number, so that it is not confused with a row of this store. A frame is
-    acknowledged when the outcome of its last delivery is at its origin node.
+    acknowledged when the outcome of its last delivery is at its accepting node.
     """
 
     def __init__(self, acknowledge: Callable[[ReceivedFrame], Awaitable[None]]) -> None:
@@ -92,8 +92,8 @@ class UnackedFrames:
             self.mark_reported(number)
 
     def mark_reported(self, number: int) -> None:
-        """Records that the outcome is at the origin node, which may be known before `mark_settled` is called. The last
-        one acknowledges the frame."""
+        """Records that the outcome is at the accepting node, which may be known before `mark_settled` is called. The
+        last one acknowledges the frame."""
         if number in self._deliveries:
             self._reported_early.add(number)
         elif number in self._settled:

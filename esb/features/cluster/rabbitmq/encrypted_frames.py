@@ -1,7 +1,7 @@
 """Frames and control messages with `[bus] encrypt`: a mark, then the MessagePack array `[outline, sealed]`.
 
 `sealed` is the whole frame, encrypted. `outline` is the same frame without anything of a message's content. A node that
-lacks the key uses the outline to return deliveries to their origin, to record outcomes and to see heartbeats.
+lacks the key uses the outline to return deliveries to their accepting node, to record outcomes and to see heartbeats.
 """
 
 import time
@@ -78,12 +78,12 @@ class FrameCipher:
             self._key_of_node[frame.node] = opened.key_id
         return frame, opened.is_whole
 
-    def encode_receipts(self, node: str, origin: str, receipts: Sequence[DeliveryReceipt]) -> bytes:
-        """Encodes a frame of receipts for `origin`. It is encrypted with the key of the deliveries that came from
-        there, because that node may not have this node's first key yet.
+    def encode_receipts(self, node: str, accepting_node: str, receipts: Sequence[DeliveryReceipt]) -> bytes:
+        """Encodes a frame of receipts for `accepting_node`. It is encrypted with the key of the deliveries that came
+        from there, because that node may not have this node's first key yet.
         """
         frame = wire_format.encode_receipts(node, receipts)
-        cipher = self._cipher_for(origin)
+        cipher = self._cipher_for(accepting_node)
         if not cipher.is_on:
             return frame
         return _seal(cipher, frame, wire_format.encode_receipts(node, [_receipt_outline(item) for item in receipts]))

@@ -12,7 +12,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.engine.store.records import AttemptRecord, DeliveryState, MessageOrigin, ShadowAnswer, StoredDelivery
+from esb.engine.store.records import AttemptRecord, DeliveryState, MessageKind, ShadowAnswer, StoredDelivery
 from esb.errors import DecodeError
 from esb.message.causes import Cause, derive_facts, received_cause
 from esb.message.csv.joined_rows import DeliveryRows
@@ -30,15 +30,15 @@ channel."""
 
 
 class WireDelivery(Struct, frozen=True, array_like=True):
-    """One delivery on the wire: its row at the origin node, and everything that a lane needs. Times are seconds since
-    the epoch."""
+    """One delivery on the wire: its row at the accepting node, and everything that a lane needs. Times are seconds
+    since the epoch."""
 
     row: int
     uid: str
     nr: int
     round: int
     route: str
-    made: MessageOrigin
+    made: MessageKind
     accepted_at: float
     since: float
     attempts: int
@@ -57,7 +57,7 @@ class WireDelivery(Struct, frozen=True, array_like=True):
 
 
 class DeliveryFrame(Struct, frozen=True, array_like=True):
-    """Deliveries for one target from one origin node, whose outbox keeps them until the receipts arrive."""
+    """Deliveries for one target from one accepting node, whose outbox keeps them until the receipts arrive."""
 
     version: int
     node: str
@@ -98,14 +98,14 @@ class DeliveryReceipt(Struct, frozen=True, array_like=True):
     deletion: tuple[int, Sequence[bytes]] | None = None
     row_notes: tuple[str, ...] = ()
     part: DeliveryRows | None = None
-    """The rows that were sent, for a part of many rows. Its origin may have divided it meanwhile."""
+    """The rows that were sent, for a part of many rows. Its accepting node may have divided it meanwhile."""
 
     @property
     def cause(self) -> Cause:
         return received_cause(self.stated_cause, "delivery", self.state, self.reason)
 
     def attempt_at(self, node: str) -> AttemptRecord | None:
-        """The failed attempt, as the origin node stores it."""
+        """The failed attempt, as the accepting node stores it."""
         attempt = self.attempt
         if attempt is not None and self.stated_cause is None:
             attempt = replace(attempt, batch=derive_facts("attempt", attempt.code, attempt.params.get("text", "")).link)

@@ -32,7 +32,7 @@ from esb.features.erasure.store.family import Family, FamilySearch, RelatedMessa
 from esb.features.erasure.store.subject import ERASED, Subject
 from esb.message.topic_names import TOPIC_PREFIX, topic_matches
 
-# Places in `about`, which is a `GroupOrigin`: the row of the last member, its headers, source fields and caller.
+# Places in `about`, which is a `GroupHeader`: the row of the last member, its headers, source fields and caller.
 _LAST = 1
 _HEADERS = 2
 _CALLER = 4
@@ -85,8 +85,8 @@ def erase_from_groups(db: sqlite3.Connection, erased: Collection[int], is_own_ke
     gathering = {(number, step) for number, step, has_value in removed if has_value}
     changed = 0
     for row, number, step, key, about in db.execute("SELECT rowid, round, step, key, about FROM state").fetchall():
-        origin = msgspec.msgpack.decode(about) if about else None
-        is_last = origin is not None and origin[_LAST] in erased
+        header = msgspec.msgpack.decode(about) if about else None
+        is_last = header is not None and header[_LAST] in erased
         if not (is_last or counts[number, step]):
             continue
         changed += 1
@@ -94,11 +94,11 @@ def erase_from_groups(db: sqlite3.Connection, erased: Collection[int], is_own_ke
         if newest is None and ((number, step) in gathering or is_own_key(key)):
             db.execute("DELETE FROM state WHERE rowid = ?", (row,))
             continue
-        if origin is not None and is_last:
+        if header is not None and is_last:
             last, headers, source, caller = newest or (None, None, None, None)
             inherited = [unpack_values(headers), unpack_values(source), caller or ""]
-            origin[_LAST], origin[_HEADERS : _CALLER + 1] = last or origin[_LAST], inherited
-            about = pack(origin)
+            header[_LAST], header[_HEADERS : _CALLER + 1] = last or header[_LAST], inherited
+            about = pack(header)
         db.execute(_SHRINK, (about, counts[number, step], row))
     return changed
 
@@ -260,8 +260,8 @@ def _add_copies(
         for row, message in responses
         if (route := batch_responses.find_route(db, row)) is not None
     }
-    origins = {*plan.family.shared, *(message for _, message in responses)}
-    others = mentions.find_successors(db, origins).union(*(item.mentions for item in known))
+    ancestors = {*plan.family.shared, *(message for _, message in responses)}
+    others = mentions.find_successors(db, ancestors).union(*(item.mentions for item in known))
     others -= {*plan.erased, *plan.waiting}
     must_stay = dict(mentions.find_mentions(db, subject, others, coverage.find_hold))
     now, later = (

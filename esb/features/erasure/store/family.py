@@ -111,8 +111,8 @@ def find_family(db: sqlite3.Connection, sources: Sources, subject: Subject) -> F
 
 
 class FamilySearch:
-    """Collects the messages of a subject. It goes from the messages with the key up to their origins, and then down to
-    all that was made of these.
+    """Collects the messages of a subject. It goes from the messages with the key up to their ancestors, and then down
+    to all that was made of these.
     """
 
     def __init__(self, db: sqlite3.Connection, sources: Sources, subject: Subject) -> None:
@@ -145,12 +145,12 @@ class FamilySearch:
         ]
         for row in (*keyed, *keyed_late):
             for member in filter(self._has_value, self._read("WHERE m.id = ?", row)):
-                self._add_with_origins(member, is_own=True)
+                self._add_with_ancestors(member, is_own=True)
         if routes := self._sources.keyed_routes.get(name):
             for member in self._select(_WITHOUT_KEYS):
                 lacks_key = member.route in (self._splitting if member.made == "part" else routes)
                 if lacks_key and member.values is None and self._names_value(member):
-                    self._add_with_origins(member, is_own=False)
+                    self._add_with_ancestors(member, is_own=False)
                     if member.route in self._splitting:
                         self._family.wholes.add(member.row)
 
@@ -181,18 +181,18 @@ class FamilySearch:
         if kind in ("own", "shared", "origin"):
             for member in self._read(f"WHERE m.id = {ROW_OF_UID}", uid):
                 if kind == "origin":
-                    self._add_with_origins(member, is_own=False)
+                    self._add_with_ancestors(member, is_own=False)
                 else:
                     self._add_copy(member, is_own=kind == "own")
 
     def finish(self) -> Family:
-        """Follows the found messages to their origins and to all that was made of them, and returns the result.
+        """Follows the found messages to their ancestors and to all that was made of them, and returns the result.
 
-        Origins come first: they decide which parts of a split message are of other people.
+        Ancestors come first: they decide which parts of a split message are of other people.
         """
         while self._upward or self._downward:
             if self._upward:
-                self._add_origins(self._upward.pop())
+                self._add_ancestors(self._upward.pop())
             else:
                 self._add_successors(self._downward.pop())
         require_alone(self._db, [*self._family.own, *self._family.shared])
@@ -211,7 +211,7 @@ class FamilySearch:
         if is_own and member.gathered_into:
             self._own_members[member.gathered_into] += 1
 
-    def _add_with_origins(self, member: RelatedMessage, *, is_own: bool) -> None:
+    def _add_with_ancestors(self, member: RelatedMessage, *, is_own: bool) -> None:
         self._add(member, is_own=is_own)
         if (mark := f"up:{member.row}") not in self._followed:
             self._followed.add(mark)
@@ -228,20 +228,20 @@ class FamilySearch:
         self._family.links.add(link)
         self.follow(link)
 
-    def _add_origins(self, member: RelatedMessage) -> None:
-        origins = [] if member.parent is None else self._read("WHERE m.id = ?", member.parent)
+    def _add_ancestors(self, member: RelatedMessage) -> None:
+        ancestors = [] if member.parent is None else self._read("WHERE m.id = ?", member.parent)
         members = self._gathered.get(member.uid) if member.made == "gathered" else None
         if members:
-            origins = [item for item in members if self._has_value(item) or self._names_value(item)]
-            origins = origins or [item for item in members if item.values is None]
+            ancestors = [item for item in members if self._has_value(item) or self._names_value(item)]
+            ancestors = ancestors or [item for item in members if item.values is None]
         elif member.made == "part" and member.parent is not None:
             self._family.wholes.add(member.parent)
         elif member.made == "source":
             event = self._source_of(member.row).get("event")
             if event:
                 self._link(f"origin:{event}")
-        for origin in origins:
-            self._add_with_origins(origin, is_own=False)
+        for ancestor in ancestors:
+            self._add_with_ancestors(ancestor, is_own=False)
 
     def _add_successors(self, member: RelatedMessage) -> None:
         is_own = member.row in self._family.own
@@ -290,16 +290,16 @@ class FamilySearch:
         copy of a group with such members."""
         if member.made not in ("part", "gathered") and member.route in self._splitting:
             return True
-        origin = member
-        while origin.made not in ("part", "gathered") and origin.parent is not None:
-            found = self._read("WHERE m.id = ?", origin.parent)
+        ancestor = member
+        while ancestor.made not in ("part", "gathered") and ancestor.parent is not None:
+            found = self._read("WHERE m.id = ?", ancestor.parent)
             if not found or found[0].row in self._family.own:
                 return False
-            origin = found[0]
-        if origin.made != "gathered" or (origin is member and member.values is None):
+            ancestor = found[0]
+        if ancestor.made != "gathered" or (ancestor is member and member.values is None):
             return False
-        count: int | None = self._source_of(origin.row).get("gathered", {}).get("count")
-        return count != sum(map(self._is_of_subject, self._gathered.get(origin.uid, ())))
+        count: int | None = self._source_of(ancestor.row).get("gathered", {}).get("count")
+        return count != sum(map(self._is_of_subject, self._gathered.get(ancestor.uid, ())))
 
     def _is_of_subject(self, member: RelatedMessage) -> bool:
         return self._names_value(member) if member.values is None else member.values <= self._spellings

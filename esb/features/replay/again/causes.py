@@ -136,7 +136,7 @@ class ChangeHistory:
         self._causes: dict[Span, CausingChange] = {}
 
     def make_case(self, family: Family, head: FamilyMember, found: Sequence[DeliveryDifference]) -> _Case:
-        first = (*family.origins, head)[0].message
+        first = (*family.ancestors, head)[0].message
         positions = self._positions.get(first.config_hash, [-1])
         start = max((at for at in positions[1:] if self._changes[at].at <= first.accepted_at), default=positions[0])
         refreshed = _list_refreshed(self._control.config, family)
@@ -252,7 +252,7 @@ def _list_refreshed(config: Config, family: Family) -> list[str]:
     """The SQL lookups that have newer rows than the messages of a family have used."""
     if not read_row_times(config):
         return []
-    members = (*family.origins, *family.head.with_children())
+    members = (*family.ancestors, *family.head.with_children())
     used = join_times(decisions_to_show(member.message.trace).lookups for member in members)
     return sorted(list_refreshed(config, used))
 

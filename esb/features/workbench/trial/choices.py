@@ -57,7 +57,7 @@ class _StepPaths(StepReads):
     def follow(self, node: Any, variables: Variables) -> Value:
         value = super().follow(node, variables)
         if isinstance(node, (Select, Index)):
-            self.steps[self.place].append((node, [origin.path for origin in value]))
+            self.steps[self.place].append((node, [reference.path for reference in value]))
         return value
 
 

@@ -118,7 +118,7 @@ class FieldWalk:
         """Evaluates a map, reports each field that fails, and returns the tree of the other fields."""
         for let in (field for field in mapping.entries if field.role == "let"):
             compute = partial(self._evaluate, let, items=items, path=let.path) if let.inner else let.evaluate_named
-            scope = NamedScope(scope, let.path[0], compute, let.origin)
+            scope = NamedScope(scope, let.path[0], compute, let.value_path)
         tree: dict[str, Any] = {}
         for field in (field for field in mapping.entries if field.role != "let"):
             path = (*above, *field.path)

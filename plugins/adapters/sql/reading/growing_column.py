@@ -112,7 +112,7 @@ async def _read_ends(pages: Pages, table: str | None) -> Ends | None:
     removals = ""
     query = pages.database.dialect.storage
     if table is not None and query:
-        storage, removals = (await in_time(pages.database.fetch(query, [pages.origin], 1))).values[0]
+        storage, removals = (await in_time(pages.database.fetch(query, [pages.relation], 1))).values[0]
     return Ends(
         highest=mark_of(last[0].place[0]),
         rows={short(row.digest(with_content=False)): short(row.digest(with_content=True)) for row in rows},

@@ -116,7 +116,7 @@ class MarkedRows:
         if not (rows := page.rows):
             return
         mark = self._options.mark
-        change = f"DELETE FROM {pages.origin}" if mark is None else f"UPDATE {pages.origin} SET {mark}\n"
+        change = f"DELETE FROM {pages.relation}" if mark is None else f"UPDATE {pages.relation} SET {mark}\n"
         if any(column.trait == "milliseconds" for column in pages.columns):
             conditions = [same_row(pages.columns, row.compared) for row in rows]
             sql = change + where([conditions[0][0], *pages.conditions])

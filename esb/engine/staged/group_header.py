@@ -14,7 +14,7 @@ from esb.message.xml.stored_xml import join_losses
 from esb.message.xml.xml_losses import Losses
 
 
-class GroupOrigin(Struct, frozen=True, array_like=True):
+class GroupHeader(Struct, frozen=True, array_like=True):
     """The values that an aggregated message takes from the last message of its group. `last` is the row of that
     message. `incomplete`: the group waits for the missing parts of a split message that ended early. `marks`: the
     decimal marks of all its messages."""
@@ -34,7 +34,7 @@ class GroupOrigin(Struct, frozen=True, array_like=True):
         """Returns the initial decision log of the message that this step makes of the group."""
         return DecisionLog(after=step, marks=self.marks, types=(types, b""), xml_losses=self.xml_losses)
 
-    def with_xml_losses_of(self, message: Message, item: Any) -> GroupOrigin:
+    def with_xml_losses_of(self, message: Message, item: Any) -> GroupHeader:
         """Returns a copy that also records what may be lost of the XML of the message that becomes this item."""
         losses = list_possible_losses(message, [item, message.local]) + list_written_losses(message)
         return replace(self, xml_losses=join_losses(self.xml_losses + losses)) if losses else self

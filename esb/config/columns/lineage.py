@@ -34,33 +34,33 @@ _CONVERTING: Final = {*LOOP_FORMS, "bind"} - {"filter"}
 """The loops whose result is made by their last expression. The others choose or order items."""
 
 
-class TableOrigin(Struct, frozen=True):
+class Lineage(Struct, frozen=True):
     """Tracks from which files or tables a value in an expression may come, so that its fields can be recognised as
     columns.
 
     The value, or each item of a list, may be a row of one of the `tables`. These are the places of reads, lookups and
     decisions. `fields` are no columns: the configuration has put them there. The variables of an expression are the
-    fields of one origin, its scope.
+    fields of one lineage, its scope.
     """
 
     tables: frozenset[Place] = frozenset()
-    fields: Mapping[str, TableOrigin] = {}
+    fields: Mapping[str, Lineage] = {}
     uncertain: frozenset[str] = frozenset()
     """The `fields` that only some messages get. In the others they are still columns."""
 
-    def with_field(self, keys: Sequence[str], value: TableOrigin) -> TableOrigin:
-        """Returns a copy in which the field at the path `keys` has the origin `value`."""
+    def with_field(self, keys: Sequence[str], value: Lineage) -> Lineage:
+        """Returns a copy in which the field at the path `keys` has the lineage `value`."""
         if not keys:
             return value
         inner = self.fields.get(keys[0], NO_ROW).with_field(keys[1:], value)
-        return TableOrigin(self.tables, {**self.fields, keys[0]: inner}, self.uncertain - {keys[0]})
+        return Lineage(self.tables, {**self.fields, keys[0]: inner}, self.uncertain - {keys[0]})
 
-    def with_item(self, item: TableOrigin) -> TableOrigin:
+    def with_item(self, item: Lineage) -> Lineage:
         """Returns the scope within an `each` loop: it adds the loop's variables, with the tables that they may come
         from. `item` describes the items of the loop.
         """
         outer = self.fields.get("item") or self.fields.get("body", NO_ROW)
-        return TableOrigin(fields={**self.fields, "item": item, "group": item, "outer": outer})
+        return Lineage(fields={**self.fields, "item": item, "group": item, "outer": outer})
 
     def tables_of(self, name: str) -> frozenset[Place]:
         """The tables of which this field may be a column."""
@@ -71,19 +71,19 @@ class TableOrigin(Struct, frozen=True):
         return bool(self.tables) or any(field.has_rows for field in self.fields.values())
 
 
-NO_ROW: Final = TableOrigin()
+NO_ROW: Final = Lineage()
 
 
-def row_of(*tables: Place) -> TableOrigin:
-    return TableOrigin(frozenset(tables))
+def row_of(*tables: Place) -> Lineage:
+    return Lineage(frozenset(tables))
 
 
-def any_of(*origins: TableOrigin) -> TableOrigin:
-    """Merges the origins of several alternatives, for a value that may be a row of any of their tables."""
-    names = {name for origin in origins for name in origin.fields}
-    fields = {name: any_of(*(origin.fields[name] for origin in origins if name in origin.fields)) for name in names}
-    uncertain = frozenset(name for name in names if any(origin.tables_of(name) for origin in origins))
-    return TableOrigin(frozenset(table for origin in origins for table in origin.tables), fields, uncertain)
+def any_of(*lineages: Lineage) -> Lineage:
+    """Merges the lineages of several alternatives, for a value that may be a row of any of their tables."""
+    names = {name for lineage in lineages for name in lineage.fields}
+    fields = {name: any_of(*(lineage.fields[name] for lineage in lineages if name in lineage.fields)) for name in names}
+    uncertain = frozenset(name for name in names if any(lineage.tables_of(name) for lineage in lineages))
+    return Lineage(frozenset(table for lineage in lineages for table in lineage.tables), fields, uncertain)
 
 
 def _item_variable(node: Any) -> str:
@@ -125,7 +125,7 @@ class ColumnCollector:
         self.in_raw: set[Place] = set()
         self._numbers: set[tuple[Place, str]] = set()
 
-    def add_whole(self, *values: TableOrigin) -> None:
+    def add_whole(self, *values: Lineage) -> None:
         """Notes that any column of these values may be used, because they are passed on or used in a way that names no
         columns.
         """
@@ -133,8 +133,8 @@ class ColumnCollector:
             self.whole |= value.tables
             self.add_whole(*value.fields.values())
 
-    def add_field(self, owner: TableOrigin, name: str) -> TableOrigin:
-        """Notes a field's name as a column of the tables that `owner` may be a row of, and returns the origin of the
+    def add_field(self, owner: Lineage, name: str) -> Lineage:
+        """Notes a field's name as a column of the tables that `owner` may be a row of, and returns the lineage of the
         field.
         """
         for table in owner.tables_of(name):
@@ -143,20 +143,20 @@ class ColumnCollector:
             self.named[table].add(NumberName(name) if (table, name) in self._numbers else name)
         return owner.fields.get(name, NO_ROW)
 
-    def add_path(self, owner: TableOrigin, keys: Iterable[str]) -> TableOrigin:
+    def add_path(self, owner: Lineage, keys: Iterable[str]) -> Lineage:
         return reduce(self.add_field, keys, owner)
 
-    def add_columns(self, body: TableOrigin, names: Iterable[str]) -> None:
+    def add_columns(self, body: Lineage, names: Iterable[str]) -> None:
         """Notes these column names for a body that is one row, a list of rows, or `{"rows": [...]}`."""
         for name in names:
             self.add_field(body.fields.get("rows", body), name)
 
-    def add_shape(self, owner: TableOrigin, shape: Shape) -> None:
+    def add_shape(self, owner: Lineage, shape: Shape) -> None:
         for name, field in shape.fields().items():
             if (inner := self.add_field(owner, name)).has_rows:
                 self.add_shape(inner, field.shape)
 
-    def add_template(self, text: str | None, scope: TableOrigin) -> None:
+    def add_template(self, text: str | None, scope: Lineage) -> None:
         scopes = [scope]
         with suppress(OptionError):
             for token in template_tokens(text or ""):
@@ -168,14 +168,14 @@ class ColumnCollector:
                 elif token.kind == "end":
                     scopes = scopes[:-1] or scopes
 
-    def add_expression(self, text: str | None, scope: TableOrigin) -> TableOrigin:
-        """Notes the columns that an expression names, and returns the origin of its result."""
+    def add_expression(self, text: str | None, scope: Lineage) -> Lineage:
+        """Notes the columns that an expression names, and returns the lineage of its result."""
         with suppress(ExpressionProblems):
             if text and (scope.has_rows or "lookup" in text or "raw" in text):
                 return self._add_node(parse(text), scope)
         return NO_ROW
 
-    def add_set_path(self, path: str, scope: TableOrigin) -> None:
+    def add_set_path(self, path: str, scope: Lineage) -> None:
         """Notes the columns in a path to which a step assigns a value."""
         with suppress(ExpressionProblems):
             match parse(path):
@@ -184,7 +184,7 @@ class ColumnCollector:
                 case other:
                     self._add_node(other, scope)
 
-    def _add_number(self, node: Any, scope: TableOrigin) -> None:
+    def _add_number(self, node: Any, scope: Lineage) -> None:
         """Notes the column that this argument of a conversion to a number reads, if it is one."""
         match node:
             case Macro(name="default", operand=value):
@@ -194,8 +194,8 @@ class ColumnCollector:
                 self._numbers.update((table, name) for table in owner.tables_of(name))
                 self.add_field(owner, name)
 
-    def _add_node(self, node: Any, scope: TableOrigin) -> TableOrigin:
-        """Notes the columns that one node of an expression names, and returns the origin of its value."""
+    def _add_node(self, node: Any, scope: Lineage) -> Lineage:
+        """Notes the columns that one node of an expression names, and returns the lineage of its value."""
         if variable := _item_variable(node):
             first, *others = children(node)
             items = self._add_node(first, scope)
@@ -226,5 +226,5 @@ class ColumnCollector:
                 self._add_number(value, scope)
             case MapLiteral(entries=entries):
                 keys = [str(getattr(key, "value", "")) for key, _ in entries]
-                return TableOrigin(fields=dict(zip(keys, parts[1::2], strict=True)))
+                return Lineage(fields=dict(zip(keys, parts[1::2], strict=True)))
         return any_of(*parts)

@@ -29,7 +29,7 @@ class Namespace(NamedTuple):
     prefix: str
 
 
-class Origin:
+class ReadNames:
     """Records the namespace at each path of an original XML document, so that a write can restore it.
 
     `declared` are the prefixes that the root declares. `ambiguous`: one path has names in several namespaces.

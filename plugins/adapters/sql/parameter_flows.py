@@ -18,7 +18,7 @@ _TEXT_FUNCTIONS: Final = (
 )
 
 
-class Origin(Struct, frozen=True):
+class Flow(Struct, frozen=True):
     """A parameter in a value. It is the whole value, unless it `is_added` to an old one, or the value `is_computed`.
 
     `casts` are the types that a query gives it on its way. `meets_function`: one that may take it for a date.
@@ -35,13 +35,13 @@ class Field(Struct, frozen=True):
     """A column of a query's result, with its name in lower case. The name `*` stands for unknown columns."""
 
     name: str
-    origins: Sequence[Origin] = ()
+    flows: Sequence[Flow] = ()
 
 
 class Scope(Struct, frozen=True):
     """The names that may stand for parameters: `variables`, the `queries` of WITH, and the `tables` after FROM."""
 
-    variables: Mapping[str, Sequence[Origin]] = {}
+    variables: Mapping[str, Sequence[Flow]] = {}
     queries: Mapping[str, Sequence[Field]] = {}
     tables: Mapping[str, Sequence[Field]] = {}
 
@@ -71,7 +71,7 @@ class Scope(Struct, frozen=True):
         scope = self.with_queries(query)
         rows = [row for part in _parts_of(query) for row in scope._rows_of(part, follows_casts=follows_casts)]
         columns = zip_longest(*rows, fillvalue=Field(""))
-        return [Field(cells[0].name, [origin for cell in cells for origin in cell.origins]) for cells in columns]
+        return [Field(cells[0].name, [flow for cell in cells for flow in cell.flows]) for cells in columns]
 
     def _rows_of(self, query: list[Node], *, follows_casts: bool) -> Iterator[list[Field]]:
         if query[0].text == "(":
@@ -81,8 +81,8 @@ class Scope(Struct, frozen=True):
         else:
             for item in items_of(query[1:]):
                 row = next((node.inner for node in item if node.text == "("), item)
-                values = [self.origins_of(value, follows_casts=follows_casts) for value in items_of(row)]
-                yield [Field(f"column{place}", origins) for place, origins in enumerate(values, 1)]
+                values = [self.flows_of(value, follows_casts=follows_casts) for value in items_of(row)]
+                yield [Field(f"column{place}", flows) for place, flows in enumerate(values, 1)]
 
     def _selected(self, query: list[Node], *, follows_casts: bool) -> Iterator[Field]:
         tables = read_tables(query)
@@ -94,46 +94,46 @@ class Scope(Struct, frozen=True):
                 yield from (field for alias in aliases for field in scope.tables.get(alias, [Field("*")]))
             else:
                 name, value = _split_alias(item)
-                yield Field(name.lower(), scope.origins_of(value, follows_casts=follows_casts))
+                yield Field(name.lower(), scope.flows_of(value, follows_casts=follows_casts))
 
-    def origins_of(self, value: list[Node], *, follows_casts: bool = False) -> Sequence[Origin]:
+    def flows_of(self, value: list[Node], *, follows_casts: bool = False) -> Sequence[Flow]:
         """Returns the parameters of an expression, such as `:a`, `source.a`, `n + :a` or `coalesce(:a, n)`."""
         words = [node.word for node in value]
         path, rest = path_of(value)
         if words == [PARAMETER]:
-            return [Origin(value[0].number)]
+            return [Flow(value[0].number)]
         if path and not rest:
-            return self._origins_of_name(path)
+            return self._flows_of_name(path)
         if len(words) == 1 and words[0].startswith("@"):
             return self.variables.get(words[0].lower(), ())
         if words == ["("] and is_query(value[0].inner):
-            return [origin for field in self.fields_of(value[0].inner, follows_casts=False) for origin in field.origins]
+            return [flow for field in self.fields_of(value[0].inner, follows_casts=False) for flow in field.flows]
         if words[-1:] == ["("] and (len(words) == 1 or (len(words) == 2 and words[0] in _NULL_FUNCTIONS)):
             items = items_of(value[-1].inner)
-            return [origin for item in items for origin in self.origins_of(item, follows_casts=follows_casts)]
+            return [flow for item in items for flow in self.flows_of(item, follows_casts=follows_casts)]
         if words == ["ROUND", "("]:  # the statement itself says which digits to keep
             return ()
         cast = _split_cast(value) if follows_casts else None
         if cast is not None:
             inner, declared = cast
-            origins = self.origins_of(inner, follows_casts=True)
-            return [replace(origin, casts=(*origin.casts, declared)) for origin in origins]
+            flows = self.flows_of(inner, follows_casts=True)
+            return [replace(flow, casts=(*flow.casts, declared)) for flow in flows]
         return self._added(value) or self._computed(value)
 
-    def _computed(self, value: list[Node]) -> list[Origin]:
+    def _computed(self, value: list[Node]) -> list[Flow]:
         has_function = _has_other_function(value)
         return [
-            replace(origin, is_computed=True, meets_function=origin.meets_function or has_function)
-            for origin in self.mentioned_in(value)
+            replace(flow, is_computed=True, meets_function=flow.meets_function or has_function)
+            for flow in self.mentioned_in(value)
         ]
 
-    def _origins_of_name(self, path: list[Node]) -> Sequence[Origin]:
+    def _flows_of_name(self, path: list[Node]) -> Sequence[Flow]:
         name = path[-1].name.lower()
         tables = self.tables.values() if len(path) == 1 else [self.tables.get(path[-2].name.lower(), ())]
-        found = [origin for fields in tables for field in fields if field.name == name for origin in field.origins]
+        found = [flow for fields in tables for field in fields if field.name == name for flow in field.flows]
         return found or (self.variables.get(name, ()) if len(path) == 1 else ())
 
-    def _added(self, value: list[Node]) -> list[Origin]:
+    def _added(self, value: list[Node]) -> list[Flow]:
         """Returns the parameters that an expression adds to a column, or subtracts from it."""
         signs = [at for at, node in enumerate(value) if node.text in ("+", "-")]
         if len(signs) != 1:
@@ -143,11 +143,11 @@ class Scope(Struct, frozen=True):
         for old, new in ((left, right), (right, left)):
             path, rest = path_of(old)
             is_column = bool(path) and (not rest or (path[0].word in _NULL_FUNCTIONS and len(rest) == 1))
-            if is_column and not self.origins_of(old):
-                return [replace(origin, is_added=True) for origin in self.origins_of(new)]
+            if is_column and not self.flows_of(old):
+                return [replace(flow, is_added=True) for flow in self.flows_of(new)]
         return []
 
-    def mentioned_in(self, nodes: list[Node]) -> Iterator[Origin]:
+    def mentioned_in(self, nodes: list[Node]) -> Iterator[Flow]:
         """Yields the parameters from which the nodes may compute a value. Those of conditions are left out."""
         is_condition = False
         while nodes:
@@ -158,9 +158,9 @@ class Scope(Struct, frozen=True):
             if not is_condition and node.inner and not is_query(node.inner):
                 yield from self.mentioned_in(node.inner)
             elif not is_condition and path:
-                yield from self._origins_of_name(path)
+                yield from self._flows_of_name(path)
             elif not is_condition and (node.inner or node.text.startswith((PARAMETER, "@"))):
-                yield from self.origins_of([node])
+                yield from self.flows_of([node])
             nodes = rest if path else nodes[1:]
 
 
