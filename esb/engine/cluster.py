@@ -16,7 +16,7 @@ from esb.config.specs.routes import RouteSpec
 from esb.config.specs.targets import TargetSpec
 from esb.engine.delivery.lane import Lane
 from esb.engine.delivery.lane_context import LaneSource
-from esb.engine.delivery.outbox_relay import PrefetchWindow
+from esb.engine.delivery.prefetch_window import PrefetchWindow
 from esb.engine.delivery.sender import Sender
 from esb.engine.delivery.target_limits import TargetLimits
 from esb.engine.ingress.forwarding import Forwarding

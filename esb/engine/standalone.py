@@ -9,7 +9,7 @@ from esb.config.specs.targets import TargetSpec
 from esb.engine.cluster import Cluster, ClusterContext
 from esb.engine.delivery.lane import Lane
 from esb.engine.delivery.lane_context import LaneSource, LocalOutcomes
-from esb.engine.delivery.outbox_relay import PrefetchWindow
+from esb.engine.delivery.prefetch_window import PrefetchWindow
 from esb.engine.delivery.target_limits import LocalLimits
 from esb.engine.ingress.forwarding import NoForwarding
 from esb.engine.ingress.source_runner import SourceState

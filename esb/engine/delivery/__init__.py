@@ -8,8 +8,8 @@ one target. An attempt gives a *result*: a receipt or an error. The *outcome* is
 
 Read in the order in which a delivery passes:
 
-1. `outbox_relay` keeps the due rows of each target in memory, and `ready_rows` is their queue. `queue_shares` lets
-   partners and hosts take turns, and `broker_queue` keeps their backlog out of the broker.
+1. `outbox_relay` passes new rows to the `prefetch_window` of their target, and `ready_rows` is its queue.
+   `queue_shares` lets partners and hosts take turns, and `broker_queue` keeps their backlog out of the broker.
 2. `lane` has the workers. `lane_factory` puts its parts together, and `lane_context` has their dependencies.
 3. `grouping` chooses the rows of an attempt: one, all that are ready (`pipelining`), or a batch (`batch_deliveries`).
 4. `admission` ends or defers the rows that may not go, and records the others as under way.

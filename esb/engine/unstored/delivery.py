@@ -6,7 +6,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.engine.delivery.lane import Lane
-from esb.engine.delivery.outbox_relay import PrefetchWindow
+from esb.engine.delivery.prefetch_window import PrefetchWindow
 from esb.engine.outbound import Outbound
 from esb.engine.store.outbox.accounting import WAITING_STATES
 from esb.engine.store.outbox.rows import MAYBE_SENT_NOTE

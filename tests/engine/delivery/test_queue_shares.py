@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 import pytest
 from support.waiting import until
 
-from esb.engine.delivery.outbox_relay import MAX_ROWS
+from esb.engine.delivery.prefetch_window import MAX_ROWS
 from esb.engine.delivery.queue_shares import interleave
 from esb.engine.store.encryption.sealing import run_sealed
 from esb.engine.store.outbox.transaction import Transaction

@@ -9,8 +9,8 @@ from support.store_builders import NOW, accept, opened, settle
 from support.waiting import hang, until
 
 from esb.clock import VirtualClock
-from esb.engine.delivery import outbox_relay
-from esb.engine.delivery.outbox_relay import PrefetchWindow
+from esb.engine.delivery import prefetch_window
+from esb.engine.delivery.prefetch_window import PrefetchWindow
 from esb.errors import StoreError
 
 
@@ -33,7 +33,7 @@ async def test_rows_that_are_committed_during_a_read_come_behind_its_rows(
             raise StoreError("the file cannot be read")
         return found
 
-    monkeypatch.setattr(outbox_relay, "READ_RETRY_S", 0.0)
+    monkeypatch.setattr(prefetch_window, "READ_RETRY_S", 0.0)
     clock, taken = VirtualClock(NOW), []
     async with opened(tmp_path, clock) as store:
         for _ in range(3):

@@ -25,7 +25,7 @@ from support.waiting import until, until_tasks_wait
 
 from esb.admin.store.dead_letter_queries import Selection
 from esb.clock import VirtualClock
-from esb.engine.delivery.outbox_relay import PrefetchWindow
+from esb.engine.delivery.prefetch_window import PrefetchWindow
 from esb.engine.store import retention
 from esb.engine.store.backlog import Backlog, BacklogLimits
 from esb.engine.store.journal_chain import OperatorAction

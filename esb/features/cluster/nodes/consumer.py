@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from esb.clock import Clock
 from esb.engine.delivery.flow_control import FlowControl
 from esb.engine.delivery.lane_context import LocalOutcomes
-from esb.engine.delivery.outbox_relay import PrefetchWindow
+from esb.engine.delivery.prefetch_window import PrefetchWindow
 from esb.engine.delivery.ready_rows import ReadyRows
 from esb.engine.store.records import DeliveryState, Settlement, SettlementResult, StoredDelivery
 from esb.engine.store.sqlite.inflight_journal import is_deadly

@@ -25,7 +25,7 @@ from esb.engine.cluster import Cluster, ClusterContext
 from esb.engine.delivery.batch_collector import BatchCollector
 from esb.engine.delivery.lane import Lane
 from esb.engine.delivery.lane_context import LaneSource
-from esb.engine.delivery.outbox_relay import PrefetchWindow
+from esb.engine.delivery.prefetch_window import PrefetchWindow
 from esb.engine.routing.reply_correlation import PendingReplies
 from esb.engine.slots import Setup
 from esb.engine.standalone import reclaim_all

@@ -9,7 +9,7 @@ from esb.config.route_graph import DETACHED_EDGES, RouteGraph
 from esb.config.route_groups import find_home_groups
 from esb.config.sections.overwrites import find_overwritten
 from esb.config.sections.part_keys import has_order
-from esb.engine.delivery.outbox_relay import PrefetchWindow
+from esb.engine.delivery.prefetch_window import PrefetchWindow
 from esb.engine.store.records import StoredDelivery
 from esb.errors import StoreError, describe
 from esb.message.caller_rules import CALLER_HEADER

@@ -15,7 +15,7 @@ from esb.clock import wait_for_event
 from esb.engine.delivery.batch_body import batch_id
 from esb.engine.delivery.batch_collector import BatchCollector
 from esb.engine.delivery.flow_control import FlowControl, Pause
-from esb.engine.delivery.outbox_relay import PrefetchWindow
+from esb.engine.delivery.prefetch_window import PrefetchWindow
 from esb.engine.peers import Disconnected
 from esb.engine.routing.log_extras import about_delivery
 from esb.engine.store.outbox import delivery_batches

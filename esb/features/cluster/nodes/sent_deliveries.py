@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from esb.clock import Clock
 from esb.config.specs.components import ReplySpec
 from esb.config.specs.targets import TargetSpec
-from esb.engine.delivery.outbox_relay import PrefetchWindow
+from esb.engine.delivery.prefetch_window import PrefetchWindow
 from esb.engine.routing.reply_correlation import PendingReplies, decode_reply
 from esb.engine.standalone import reclaim_all
 from esb.engine.store.outbox.handed_over import count_by_target

@@ -17,7 +17,7 @@ from support.servers.rabbit import Rabbit
 from support.waiting import until
 
 from esb import Reply
-from esb.engine.delivery.outbox_relay import MAX_ROWS
+from esb.engine.delivery.prefetch_window import MAX_ROWS
 from esb.engine.ingress import source_runner
 from esb.features.cluster.nodes import leases, publisher
 from esb.features.cluster.rabbitmq import broker as broker_module

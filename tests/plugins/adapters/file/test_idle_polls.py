@@ -13,7 +13,7 @@ from support.plugin_context import FakeServices, make_context
 from support.waiting import until
 
 from esb.clock import VirtualClock
-from esb.engine.delivery.outbox_relay import PrefetchWindow
+from esb.engine.delivery.prefetch_window import PrefetchWindow
 from esb.engine.ingress import source_runner
 from esb.engine.mounts.mount_table import MountTable
 from esb.engine.store.staged import unreturned_rows
