@@ -4,6 +4,7 @@ import asyncio
 import random
 
 import pytest
+from msgspec.structs import replace
 from support.store_builders import NOW, accept, attempt, check_books, delivery, opened, rows_of, settle
 
 from esb.engine.store.outbox import lifecycle
@@ -59,3 +60,12 @@ async def test_an_outdated_outcome_releases_nothing(tmp_path):
         result = await settle(store, head)
         assert (result.is_outdated, list(result.promoted)) == (True, [])
         await check_books(store)
+
+
+async def test_a_success_takes_the_full_way_for_each_field_that_the_bulk_way_does_not_know(tmp_path) -> None:
+    async with opened(tmp_path) as store:
+        (row,) = (await accept(store, "erp")).deliveries
+    plain = Settlement(delivery=row, state="delivered")
+    changed = {name: replace(plain, **{name: "other"}) for name in Settlement.__struct_fields__ if name != "delivery"}
+    in_bulk = {name for name, settlement in changed.items() if lifecycle.is_simple_delivered(settlement)}
+    assert in_bulk == {"note", "sent", "decides", "when_stuck"}
