@@ -8,9 +8,9 @@ import ssl
 from base64 import b64encode
 from collections.abc import Mapping
 from contextlib import closing, suppress
-from http.client import HTTPConnection, HTTPException, HTTPSConnection
+from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 from urllib.parse import quote, urlencode
 
 from esb.admin.api.addresses import (
@@ -21,7 +21,6 @@ from esb.admin.api.addresses import (
     format_address,
     short_socket_path,
 )
-from esb.admin.api.releases import RELEASE_PATH, TOO_OLD_CODE, is_too_old, read_release
 from esb.cli.terminal import current_user
 from esb.errors import EsbError
 from esb.network.pem import read_pem
@@ -48,12 +47,6 @@ class ApiError(EsbError):
         self.code = code
 
 
-class _Response(NamedTuple):
-    status: int
-    content: bytes
-    has_api_header: bool
-
-
 def request_any_address(config: BusConfig, method: str, path: str, request: Mapping[str, Any]) -> Any:
     """Sends a request to the first admin address of the bus that accepts a connection, and returns the response.
 
@@ -71,26 +64,21 @@ def request_address(config: BusConfig, address: Address, method: str, path: str,
     """The response from one of the addresses of a bus. Raises ApiError, SecretMissing, NotConnected, and
     ConnectionError when the connection breaks."""
     if method == "POST":  # a bus that is too old must be refused before it changes anything
-        _require_release(config, address, _exchange(config, address, "GET", "/ready", {}))
-    response = _exchange(config, address, method, path, request)
-    if method == "GET":
-        _require_release(config, address, response)
-    return _parse_response(response.status, response.content)
+        _exchange(config, address, "GET", "/ready", {})
+    return _parse_response(*_exchange(config, address, method, path, request))
 
 
-def _require_release(config: BusConfig, address: Address, response: _Response) -> None:
+def _require_release(response: HTTPResponse) -> None:
     """Raises ApiError if the bus that has given this response is too old."""
-    if response.has_api_header:
-        return
-    system = _exchange(config, address, "GET", RELEASE_PATH, {})
-    release = read_release(system.status, system.content)
-    if is_too_old(release):
+    if API_HEADER not in response.headers:
         step = "Stop the bus and run the command again, or use the command of that version"
-        raise ApiError(f"the running bus is esb {release}, and this command needs 1.0 or later. {step}", TOO_OLD_CODE)
+        raise ApiError(f"the running bus is older than esb 2.0. {step}", "S723")
 
 
-def _exchange(config: BusConfig, address: Address, method: str, path: str, request: Mapping[str, Any]) -> _Response:
-    """Sends one request, and returns its response with any status."""
+def _exchange(
+    config: BusConfig, address: Address, method: str, path: str, request: Mapping[str, Any]
+) -> tuple[int, bytes]:
+    """Sends one request, and returns the status and the body of its response."""
     filled_path, fields = _fill_path(path, request)
     headers = {ACTOR_HEADER: quote(os.fsencode(current_user()))}
     body = None
@@ -108,7 +96,8 @@ def _exchange(config: BusConfig, address: Address, method: str, path: str, reque
             with suppress(BrokenPipeError):  # the bus refuses a large body without reading it
                 connection.request(method, filled_path, body, {name: os.fsencode(headers[name]) for name in headers})
             with connection.getresponse() as response:
-                return _Response(response.status, response.read(), API_HEADER in response.headers)
+                _require_release(response)
+                return response.status, response.read()
         except TimeoutError as error:
             raise ConnectionError("no response in time") from error
         except (OSError, HTTPException) as error:

@@ -9,6 +9,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from support.command_bus import CommandBus
@@ -52,8 +53,13 @@ REFUSED_TODAY = {
 def running_1_0(bus: CommandBus, source: Path) -> Iterator[None]:
     command = [sys.executable, "-c", "from esb.cli import main; main()", "run"]
     process = subprocess.Popen(command, cwd=bus.folder, env={**os.environ, "PYTHONPATH": str(source)})
+
+    def is_running() -> bool:
+        with patch("esb.cli.connection._require_release"):
+            return bus.runs()
+
     try:
-        block_until(lambda: (bus.folder / "var" / "admin.sock").exists() and bus.runs())
+        block_until(lambda: (bus.folder / "var" / "admin.sock").exists() and is_running())
         yield
     finally:
         process.terminate()
@@ -76,9 +82,11 @@ def test_the_printed_steps_lead_from_the_refusal_to_the_delivery_of_what_1_0_had
     bus = CommandBus(tmp_path, CONFIG.replace(*EARLIER_FORMAT))
     with running_1_0(bus, unpack_source(RELEASE_1_0, tmp_path_factory.mktemp("source"))):
         (tmp_path / "routes.toml").write_text(CONFIG)  # this release sends with it
-        order = bus.accepted("orders", '{"total": 10, "qty": 4}')
-        bus.accepted("lines", '{"n": 2}')
+        order = bus.accepted_by_any_release("orders", '{"total": 10, "qty": 4}')
+        bus.accepted_by_any_release("lines", '{"n": 2}')
         block_until(lambda: read_sent(bus) == [{"total": 10, "qty": 4, "each": 2}])
+        for refused in (bus.call("held"), bus.post("orders", '{"total": 1, "qty": 1}')):
+            assert (refused.exit_code, "S723" in refused.output) == (1, True)
     (tmp_path / "routes.toml").write_text(CONFIG.replace(*EARLIER_FORMAT))
 
     refusal = bus.call("run")
@@ -101,18 +109,6 @@ def test_the_printed_steps_lead_from_the_refusal_to_the_delivery_of_what_1_0_had
         assert "the one that accepted it cannot run" in bus.call("explain", order).output
         rollback = bus.call("rollback")
         assert (rollback.exit_code != 0, "E106" in rollback.output) == (True, True)
-
-
-def test_the_held_items_of_one_kind_are_listed_at_a_bus_of_1_0(
-    tmp_path: Path, tmp_path_factory: pytest.TempPathFactory
-) -> None:
-    bus = CommandBus(tmp_path, CONFIG)
-    with running_1_0(bus, unpack_source(RELEASE_1_0, tmp_path_factory.mktemp("source"))):
-        bus.accepted("orders", "{}")
-        block_until(lambda: bus.json("held")["groups"])
-        listed = bus.call("held", "--kind", "quarantine")
-        assert listed.exit_code == 0
-        assert "quarantine\t1\torders" in listed.output
 
 
 def stop_before_upgrade(folder: Path, text: str, change: tuple[str, str]) -> CommandBus:

@@ -163,7 +163,7 @@ class Shop(CommandBus):
 
     async def send_all(self, messages: list[tuple[str, str]]) -> None:
         for route, body in messages:
-            await asyncio.to_thread(self.accepted, route, body)
+            await asyncio.to_thread(self.accepted_by_any_release, route, body)
         await until(lambda: not any(map(self._count_unfinished, find_stores(self.folder / "var").values())))
 
     def _count_unfinished(self, store: Path) -> int:

@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 from click.testing import CliRunner, Result
 from support.bus_process import ESB, BusProcess
@@ -82,3 +83,8 @@ class CommandBus:
         output = self.post(route, body, *words)
         assert output.exit_code == 0, output.output
         return output.stdout.strip()
+
+    def accepted_by_any_release(self, route: str, body: str) -> str:
+        """The same at a bus that commands refuse as too old, so that a test can fill its store."""
+        with patch("esb.cli.connection._require_release"):
+            return self.accepted(route, body)

@@ -12,7 +12,6 @@ import aiohttp
 import msgspec
 from yarl import URL
 
-from esb.admin.access.route_scope import WITHIN
 from esb.admin.api.addresses import SOCKET_NAME, short_socket_path
 from esb.admin.api.merge_responses import AbsentMember, Replies, merge_responses
 from esb.admin.api.merge_rules import MemberResponse
@@ -31,8 +30,6 @@ log = logging.getLogger("esb.admin")
 SCOPE_HEADER: Final = "Esb-Ask"
 """The header that says which nodes are asked: "here" only this one, "others" all but the workers of this machine.
 Without it the whole group is asked."""
-_LIMITED: Final = f"?{WITHIN}"
-"""A node of 1.0 adds this to the path of a request that is limited to routes."""
 READ_TIMEOUT_S: Final = 10.0
 """The time that a worker has to respond to a read."""
 
@@ -108,8 +105,6 @@ class Members:
             self._cluster.membership.handle_request = self._answer_node
 
     async def _ask_nodes(self, endpoint: Endpoint, request: Mapping[str, object], *, with_workers: bool) -> Replies:
-        if any(item.name == "keep_newer" for item in endpoint.parameters):
-            request = {"keep_newer": True, **request}  # the default of 1.0 overwrites
         body = msgspec.json.encode(request, enc_hook=str)
         nodes = await self._cluster.membership.request(
             endpoint.method, endpoint.path, body, include_workers=with_workers
@@ -128,7 +123,7 @@ class Members:
     async def _answer_node(self, method: str, path: str, request: bytes) -> tuple[int, bytes]:
         """The response to a request of another node, which is checked like a request over HTTP."""
         try:
-            endpoint = find_shared_endpoint(method, path.removesuffix(_LIMITED))
+            endpoint = find_shared_endpoint(method, path)
             fields = json.loads(request)
             status, response = await self._query_local(
                 endpoint, endpoint.parse({"path": fields, "query": fields, "body": fields})

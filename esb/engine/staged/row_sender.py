@@ -63,7 +63,7 @@ class RowDeliveries(Mapping[int, Delivery]):
 
     @cached_property
     def ids(self) -> list[str]:
-        if not self._rows.stride:  # from a node that runs a release up to 1.0
+        if not self._rows.stride:  # a release up to 1.0 has left it in a queue
             indexes = list(accumulate(self._rows.index_steps))
             return [older_row_id(self._stored, self._rows, indexes[at]) for at in self._positions]
         ending = self.part.id.removeprefix(self._stored.uid)

@@ -52,8 +52,7 @@ class HeldSelection(Struct, frozen=True):
         """Narrows the selection to one group. It takes the group's kind along, because two queues can have a group of
         the same name.
         """
-        kind = group.get("kind", self.kind)  # a node of 1.0 names it only in the list of all kinds
-        return replace(self, kind=kind).with_fields(group=group["group"])
+        return replace(self, kind=group["kind"]).with_fields(group=group["group"])
 
     def as_seen(self, response: WithSeen) -> HeldSelection:
         """The selection for a form: without the items that are held or changed after this response."""

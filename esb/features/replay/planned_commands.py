@@ -174,10 +174,10 @@ def run_replay(
         check_later(later)
 
 
-def _read_seen(file: Path | None) -> str | None:
-    """Returns the present mark of the held items. A bus of 1.0 has none."""
+def _read_seen(file: Path | None) -> str:
+    """Returns the present mark of the held items."""
     found: HeldList = call_api(file, "GET", "/held/{kind}", {"kind": "held", "limit": 1}, quiet=True)
-    return found.get("seen")
+    return found["seen"]
 
 
 def _ask_for_risks(file: Path | None, request: Mapping[str, Any]) -> list[str]:

@@ -1,4 +1,4 @@
-"""A node of the last release works in one group with today's, as in a rolling upgrade. Those before 1.0 are refused."""
+"""A node of the last release works in one group with today's, as in a rolling upgrade. Those before 2.0 are refused."""
 
 import asyncio
 import json
@@ -10,6 +10,7 @@ from uuid import uuid4
 
 import pytest
 from support.bus_process import ESB, BusProcess, typed
+from support.command_bus import CommandBus
 from support.http_peer import answer, peer
 from support.releases import LAST_RELEASE, LAST_VERSION, RELEASE_1_0, unpack_release
 from support.servers.rabbit import Rabbit
@@ -162,9 +163,9 @@ async def test_an_old_and_a_new_node_share_deliveries_keys_pauses_and_requests(
 
 
 @pytest.mark.timeout(300)
-async def test_a_bus_before_1_0_is_refused_by_commands_and_nodes(broker: Rabbit, tmp_path: Path) -> None:
+async def test_a_bus_of_1_0_is_refused_by_commands_and_nodes(broker: Rabbit, tmp_path: Path) -> None:
     (tmp_path / "source").mkdir()
-    source = unpack_release("7b298d48", "0.9.0", tmp_path / "source")
+    source = unpack_release(RELEASE_1_0, "1.0.0", tmp_path / "source")
 
     async def is_problem() -> bool:
         _, status = await new.ask("/status")
@@ -177,11 +178,11 @@ async def test_a_bus_before_1_0_is_refused_by_commands_and_nodes(broker: Rabbit,
         await stack.enter_async_context(old.running())
         for words in (["status"], ["pause", "target", "erp", "--reason", "stocktaking"]):
             code, output = await typed(old.folder, *words)
-            assert (code, "S723 the running bus is esb 0.9.0" in output) == (1, True), output
+            assert (code, "S723 the running bus is older than esb 2.0" in output) == (1, True), output
         assert "stocktaking" not in json.dumps(await old.ask("/status"))
 
         await until(is_problem, pause=0.05)
-        assert "it runs esb 0.9.0. Upgrade all nodes to 1.0" in await command(new, "held", "list")
+        assert "it is older than esb 2.0. Upgrade all nodes to 2.0" in await command(new, "held", "list")
 
         assert await asyncio.to_thread(new.stop) == 0
         code, output = await typed(new.folder, "run", "--broker", broker.url)
@@ -216,7 +217,7 @@ async def test_an_upgrade_from_1_0_that_would_move_a_home_is_refused(broker: Rab
     config = TWO_HOMES.format(group=f"g{uuid4().hex[:8]}")
     old = make_node(tmp_path / "old", config, broker, old_source)
     async with old.running():
-        await send(old, "orders", 1)
+        await asyncio.to_thread(CommandBus(old.folder, config).accepted_by_any_release, "orders", '{"id": 1}')
     code, output = await typed(old.folder, "run", "--broker", broker.url)
     assert "W318 this upgrade would move the home of orders from node old to node two" in output
     assert (code, "Traceback" in output) == (2, False), output

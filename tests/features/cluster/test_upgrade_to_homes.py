@@ -1,4 +1,4 @@
-"""A running group of 0.6.0 is upgraded node by node, and turns homes on later."""
+"""A running group of the last release is upgraded node by node, and turns homes on later."""
 
 import asyncio
 import json
@@ -15,11 +15,10 @@ import pytest
 from support.bus_process import ESB, BusProcess, typed
 from support.http_peer import answer, peer
 from support.ports import free_port
-from support.releases import unpack_source
+from support.releases import LAST_RELEASE, unpack_source
 from support.servers.rabbit import Rabbit
 from support.waiting import until
 
-OLD_COMMIT = "fc5df87e"
 OLD_MAIN = "import os, esb.cli; assert esb.cli.__file__.startswith(os.environ['PYTHONPATH']); esb.cli.main()"
 CONFIG = """esb = 2
 [bus]
@@ -27,6 +26,7 @@ name = "{group}"
 broker = "amqp://127.0.0.1:{broker}"
 http = "127.0.0.1:{port}"
 drain = "5s"
+homes = false
 [defaults]
 owner = "tests@example.org"
 [target.erp]
@@ -48,7 +48,7 @@ to = ["shop"]
 
 @pytest.fixture(scope="module")
 def old_source(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return unpack_source(OLD_COMMIT, tmp_path_factory.mktemp("source"))
+    return unpack_source(LAST_RELEASE, tmp_path_factory.mktemp("source"))
 
 
 class Sender:
@@ -122,8 +122,6 @@ async def test_nothing_is_lost_and_earlier_keys_stay_known(
         for name in ports:
             await sender.wait_for_more()
             assert await asyncio.to_thread(nodes[name].stop) == 0
-            file = tmp_path / name / "routes.toml"
-            file.write_text(file.read_text().replace("[defaults]", "homes = false\n[defaults]"))
             await start(name, [*ESB], {})
         for node in nodes.values():
             await sender.wait_for_more()

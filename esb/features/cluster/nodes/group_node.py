@@ -13,7 +13,6 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.admin.api.releases import TOO_OLD_CODE
 from esb.config.durable_write import create_whole, fsync_folder
 from esb.config.earlier_groups import find_grouped_by_main_resources
 from esb.config.model import Config
@@ -154,7 +153,6 @@ def join_group(setup: Setup, cluster: Cluster, context: ClusterContext) -> Clust
         ),
         group_register=node.register,
         has_shared_keys=node.has_shared_keys,
-        has_older_nodes=node.membership.has_older_nodes,
         has_other_stores=lambda route: node.has_other_nodes and route not in node.homes.groups,
         wake_key_requests=node.idempotency_keys.wake,
         owns_state=lambda route, group: group is None or node.partitions.may_own(group),
@@ -471,10 +469,9 @@ class GroupNode:
         if not self.broker.has_found_others:
             return
         await self.membership.wait_for_notices()
-        await self.membership.ask_releases()
         if refused := self.membership.refused_members:
             name = min(refused)
-            raise StoreError(f"node {name} is too old: {refused[name]}", code=TOO_OLD_CODE)
+            raise StoreError(f"node {name} is too old: {refused[name]}", code="S723")
 
     async def start(self) -> None:
         """Loads the saved receipts and homes, and starts the node's background tasks, consumers and publishers."""

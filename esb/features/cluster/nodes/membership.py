@@ -10,7 +10,6 @@ from uuid import uuid4
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from esb.admin.api.releases import RELEASE_PATH
 from esb.clock import Clock, wait_for_event
 from esb.config.group_key import adopt_group_key, load_group_key
 from esb.config.model import Config
@@ -31,7 +30,6 @@ from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.store import Store
 from esb.errors import DecodeError, EsbError, StoreError, describe
 from esb.features.cluster.nodes.member_list import GroupMember, MemberList, MemberState
-from esb.features.cluster.nodes.node_releases import NodeReleases
 from esb.features.cluster.nodes.pause_notices import PAUSE_PREFIXES, read_operator_pauses, read_rereading_pauses
 from esb.features.cluster.nodes.store_mark import StoreSuperseded
 from esb.features.cluster.rabbitmq.control_messages import VERSION, NodeHeartbeat, NodeReply, Request, decode, encode
@@ -56,6 +54,7 @@ PROGRESS_DELAY_S = 1.0
 """Seconds after which a node reports that it is working on a request."""
 
 _RELEASE = version("esb")
+_TOO_OLD = "it is older than esb 2.0. Upgrade all nodes to 2.0 first, or stop them all for the upgrade (S723)"
 _ALL_NOTICES = "notices"
 """Marks the first news of a connection, and the replies to it: they have all notices of their sender."""
 
@@ -112,7 +111,7 @@ class Membership:
         self.message_handlers: dict[str, Callable[[bytes], Awaitable[None]]] = {}
         self.notice_handlers: dict[str, Callable[[GroupNotice], None]] = {}
         self.is_loaded = asyncio.Event()
-        self._releases = NodeReleases()
+        self._too_old: set[str] = set()
         self._control_channel = control_channel
         self._store = store
         self._clock = clock
@@ -153,14 +152,13 @@ class Membership:
                 self.member_list.apply_notice(notice)
 
     async def run(self) -> None:
-        """Runs the control channel, sends heartbeats, and asks the other nodes for their releases.
+        """Runs the control channel, and sends heartbeats.
 
         When it is cancelled, it broadcasts that this node stops.
         """
         async with asyncio.TaskGroup() as group:
             group.create_task(self._control_channel.run(), name="control line")
             group.create_task(self._send_news_regularly(), name="news")
-            group.create_task(self._ask_releases_regularly(), name="releases")
 
     async def wait_for_notices(self) -> None:
         """Waits until another node's cluster-wide notices, such as pauses, are applied here, or the reply is
@@ -210,27 +208,11 @@ class Membership:
     @property
     def refused_members(self) -> dict[str, str]:
         """The reason for each running node that is too old, by its display name."""
-        reasons = {self.name_of(node): self._releases.refusal_of(node) for node in self._list_alive()}
-        return {name: reason for name, reason in reasons.items() if reason}
-
-    def has_older_nodes(self) -> bool:
-        """Whether a running node may have a release up to 1.0."""
-        return self._releases.may_be_older(self._list_alive())
+        return {self.name_of(node): _TOO_OLD for node in self._list_alive() & self._too_old}
 
     def _list_alive(self) -> set[str]:
         now = self._clock.now()
         return {item.id for item in self.member_list.members.values() if self.member_list.is_alive(item, now)}
-
-    async def ask_releases(self) -> None:
-        """Asks the running nodes for their release, unless all have told it."""
-        request = Request(VERSION, self.local_id, "", "GET", RELEASE_PATH, b"{}")
-        replies = await self._collect_replies(request, self._releases.select_unknown(self._list_alive()))
-        self._releases.record_replies(replies)
-
-    async def _ask_releases_regularly(self) -> None:
-        while True:
-            await asyncio.sleep(NEWS_INTERVAL_S)
-            await self.ask_releases()
 
     def _log_silent(self) -> None:
         """Logs each silent node once. Its return is logged when it sends a message."""
@@ -345,7 +327,10 @@ class Membership:
             self._echo_at = asyncio.get_running_loop().time()
             return
         changed = self.member_list.record_news(news, self._clock.now())
-        self._releases.record_heartbeat(news, has_returned=changed)
+        if news.release:
+            self._too_old.discard(news.node)
+        else:
+            self._too_old.add(news.node)
         if changed:
             log.info("node %s %s", news.name, "was stopped" if news.stopped else "is up")
         fresh = [notice for notice in news.notices if self._take_notice(notice)]
@@ -438,11 +423,9 @@ class Membership:
             return NodeReplies(
                 {}, [MissingNode(item.name, "refused", None, "it is too large for the broker") for item in others]
             )
-        await self.ask_releases()
-        asked = {item.id for item in others if self._releases.is_accepted(item.id)} & self._list_alive()
+        asked = {item.id for item in others if item.id not in self._too_old} & self._list_alive()
         request = Request(VERSION, self.local_id, excluded_workers, method, path, content)
-        received = await self._collect_replies(request, asked)
-        replies = {node: reply for node, reply in received.items() if self._releases.is_accepted(node)}
+        replies = await self._collect_replies(request, asked)
         by_name = {self.member_list.name_of(node): reply for node, reply in replies.items()}
         return NodeReplies(by_name, self._missing(others, replies), away=not self._control_channel.connected)
 
@@ -471,7 +454,7 @@ class Membership:
         return MissingNode(name, "stopped" if member.stopped else "silent", member.last_seen_at)
 
     async def _on_reply(self, pending: PendingRequest, reply: NodeReply, message: ControlMessage) -> None:
-        if pending.changes_state and not self._releases.is_accepted(reply.node):
+        if reply.node in self._too_old:
             return  # without the confirmation it changes nothing
         pending.add_reply(reply)
         if pending.changes_state and not reply.status:

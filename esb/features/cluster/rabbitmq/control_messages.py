@@ -34,9 +34,9 @@ class NodeHeartbeat(Struct, frozen=True, array_like=True):
     shared_hash: str = ""
     """The hash of the configuration without the node's own addresses and data folder."""
     release: str = ""
-    """The version of esb; empty up to 1.0."""
+    """The version of esb. A node before 2.0 states none, and is refused."""
     group_key: bytes = b""
-    """The key in the names of groups of held items; empty up to 1.0."""
+    """The key in the names of groups of held items."""
 
 
 class Request(Struct, frozen=True, array_like=True):

@@ -123,7 +123,7 @@ async def test_a_row_that_another_node_cannot_write_leaves_its_part_r23(
     async with pair(tmp_path, cluster, text) as (one, _):
         origin = one.bus.cluster.node
         receipts = cluster.queues[origin.topology.receipt_queue(one.bus.store.node)]
-        await until(lambda: receipts.consumers and not origin.membership.has_older_nodes())
+        await until(lambda: receipts.consumers)
         handler = receipts.consumers.pop() if is_receipt_lost else None
         await one.send("n\n1\n-2\n3\n")
         if handler is not None:
@@ -162,7 +162,6 @@ async def test_a_row_that_has_left_its_part_at_another_node_stays_before_newer_v
     database.run("CREATE TABLE stock (sku TEXT PRIMARY KEY, n INTEGER)")
     async with AsyncExitStack() as stack:
         one, _ = [await stack.enter_async_context(node(tmp_path, URL, stock_config(database), "g", n)) for n in "ab"]
-        await until(lambda: not one.bus.cluster.node.membership.has_older_nodes())
         await one.send("sku,n\nA,1\nB,1\nA,2\nB,2\n")
         await until(lambda: database.run("SELECT n FROM stock"))
         await until(lambda: _is_settled(one))
