@@ -61,6 +61,7 @@ PAGES = {
     "ORACLE": [
         ("ping", "FROM dual", ORACLE + "cd/B19306_01/server.102/b14200/queries009.htm"),
         ("page", "FETCH FIRST {count} ROWS ONLY", RELEASES + "19/sqlrf/SELECT.html"),
+        ("read_only", "SET TRANSACTION READ ONLY", RELEASES + "19/sqlrf/SET-TRANSACTION.html"),
         ("may_refuse_page", True, RELEASES + "19/sqlrf/Data-Types.html"),
         ("locks_pages", False, "http://oaktable.net/content/fetch-first-update"),
         ("has_empty_string", False, RELEASES + "19/sqlrf/Nulls.html"),
