@@ -2,7 +2,8 @@
 
 import pytest
 
-from esb.admin.endpoints import NO_PREVIEW, Endpoint, list_endpoints
+from esb.admin.endpoints import Endpoint, list_endpoints
+from esb.admin.endpoints.declarations import NO_PREVIEW
 
 POSTS = [endpoint for endpoint in list_endpoints() if endpoint.method == "POST"]
 

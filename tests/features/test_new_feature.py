@@ -41,9 +41,11 @@ async def esb_open(bus):
 
 @hook
 def esb_endpoints():
-    from .endpoints import ENDPOINTS
+    from esb.admin.endpoints import list_declared
 
-    return ENDPOINTS
+    from . import endpoints
+
+    return list_declared(endpoints)
 
 @hook
 def esb_pages():
@@ -54,7 +56,8 @@ def esb_pages():
     "endpoints.py": """
 from typing import TypedDict
 
-from esb.admin.endpoints import Endpoint
+from esb.admin.endpoints.declarations import get
+from esb.admin.request_types import NoParameters
 
 class Pulse:
     beats = 0
@@ -65,10 +68,10 @@ class Pulse:
 class Beats(TypedDict):
     beats: int
 
-async def read_pulse(control, request) -> Beats:
+@get("/pulse")
+async def read_pulse(control, request: NoParameters) -> Beats:
+    "The runs of the job."
     return {"beats": control.require_bus().parts[Pulse].beats}
-
-ENDPOINTS = [Endpoint(method="GET", path="/pulse", about="The runs of the job", handler=read_pulse)]
 """,
     "commands.py": """
 import click

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import sqlite3
 from contextlib import closing
 from pathlib import Path
@@ -11,9 +12,11 @@ import click
 import pytest
 from click.testing import CliRunner
 from support.small_configs import registry
+from support.source_rules import list_sources
 
 import esb
 from esb import cli
+from esb.admin.endpoints import list_endpoints
 from esb.admin.endpoints.openapi import openapi_document
 from esb.config.tools.json_schema import build_schema
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, create_database
@@ -69,3 +72,11 @@ def test_the_outside_is_as_its_snapshot(read):
     if os.environ.get("ESB_WRITE_SNAPSHOTS"):
         file.write_text(text)
     assert text.splitlines() == file.read_text().splitlines()
+
+
+def test_the_snapshot_has_each_declared_endpoint():
+    """A handler is served only if a hook `esb_endpoints` names its module."""
+    declaration = re.compile(r"^@(?:get|post)\(.*?^async def (\w+)", re.MULTILINE | re.DOTALL)
+    declared = {(source.name, name) for source in list_sources("esb") for name in declaration.findall(source.text)}
+    handlers = [endpoint.handler for endpoint in list_endpoints()]
+    assert declared == {(f"{handler.__module__.replace('.', '/')}.py", handler.__name__) for handler in handlers}

@@ -3,15 +3,13 @@ whether a name exists."""
 
 import asyncio
 from collections.abc import Collection, Iterable
-from typing import Any
 
 from esb.admin.access.route_scope import ALL_ROUTES, Fields, Limit, read_limit
 from esb.admin.changes import applying as config_versions
 from esb.admin.changes.memory_notes import gives_more_rights
 from esb.admin.changes.rule_check import require_no_new_breach
-from esb.admin.messages.message_trace import trace_message
 from esb.admin.monitoring.connections import ConnectionStatus, find_connection
-from esb.admin.request_parsing import ONLY_ROUTES, Forbidden
+from esb.admin.request_parsing import Forbidden
 from esb.admin.store import dead_letter_queries, message_keys, message_queries, waiting_queries
 from esb.config.file_paths import plugins_folder
 from esb.config.locations import decode_companion_files, read_companion_files
@@ -51,7 +49,7 @@ async def read_routes(limit: Limit, ids: Iterable[str]) -> dict[str, str]:
     return {item: routes[item[:36]] for item in wanted if item[:36] in routes}
 
 
-async def _check_ids(limit: Limit, ids: Iterable[str]) -> set[str]:
+async def check_ids(limit: Limit, ids: Iterable[str]) -> set[str]:
     routes = await read_routes(limit, ids)
     for name, route in routes.items():
         if not limit.covers([route]):
@@ -66,7 +64,7 @@ async def of_route(limit: Limit, request: Fields) -> Collection[str]:
 
 async def of_message(limit: Limit, request: Fields) -> Collection[str]:
     """Returns the route of the requested message. Raises Forbidden if the caller lacks the right for it."""
-    return await _check_ids(limit, [request["id"]])
+    return await check_ids(limit, [request["id"]])
 
 
 async def of_own_target(limit: Limit, request: Fields) -> Collection[str]:
@@ -152,18 +150,7 @@ async def of_selection(limit: Limit, request: Fields) -> Collection[str] | None:
     if request.get("target"):
         _check_shown_target(limit, request["target"])
     route = _check_route(limit, request["route"]) if request.get("route") else None
-    return await _check_ids(limit, request["ids"]) if request.get("ids") else route
-
-
-async def of_trace(limit: Limit, request: Fields) -> Collection[str]:
-    """Returns the routes of all messages in the requested trace. A trace crosses routes, and may begin with a business
-    key.
-    """
-    await _check_ids(limit, [request["id"]])
-    bare: Any = {"id": request["id"], "actor": request.get("actor", ""), "withhold": "1"}
-    bare |= {} if limit.patterns == ALL_ROUTES else {ONLY_ROUTES: sorted(limit.routes)}
-    journeys = (await trace_message(limit.control, bare))["journeys"]
-    return {item["route"] for item in journeys}
+    return await check_ids(limit, request["ids"]) if request.get("ids") else route
 
 
 async def of_change(limit: Limit, request: Fields) -> Collection[str]:

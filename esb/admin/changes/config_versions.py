@@ -16,6 +16,8 @@ from esb.admin.changes.seen_config import require_seen_config
 from esb.admin.changes.stopped_approval import sign_stopped
 from esb.admin.changes.unplanned_messages import list_unplanned
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints import scopes
+from esb.admin.endpoints.declarations import NO_PREVIEW, get, post
 from esb.admin.held.planned_outputs import Resent, parse_outputs, write_outputs
 from esb.admin.messages.message_words import release_command
 from esb.admin.request_parsing import BadRequest, parse_action, parse_limit
@@ -110,8 +112,9 @@ class Approved(WithNext):
     signed: list[str]
 
 
+@get("/history", has_written_names=True, scope=scopes.SEE_HISTORY, ask="one")
 async def list_versions(control: ControlBus, request: Limited) -> History:
-    """Every change of the configuration, the newest first."""
+    """The configurations that have run: who applied them, when and why."""
     changes = await control.query(read_history, parse_limit(request, 100))
     shown = partial(control.config.names.shown, "target")
     return {
@@ -133,8 +136,17 @@ async def list_versions(control: ControlBus, request: Limited) -> History:
     }
 
 
+@post(
+    "/apply",
+    seen="plan",
+    has_written_names=True,
+    role="admin",
+    scope=scopes.APPLY_CHANGE,
+    ask="all_or_none",
+    after_dry_run=lambda tried: {"probe": False},
+)
 async def apply_plan(control: ControlBus, request: ApplyRequest) -> AppliedFiles:
-    """Applies the configuration on disk, if it is the planned one."""
+    """Applies the configuration on disk to the running bus, if it is the one that was planned."""
     bus = control.require_bus()
     moved = dict(request.get("moved") or {})
     action = parse_action(request, BREAK_GLASS if request.get("break_glass") else "apply")
@@ -149,8 +161,9 @@ async def apply_plan(control: ControlBus, request: ApplyRequest) -> AppliedFiles
     return {**await _describe_change(bus, before, plan), "warnings": warnings}
 
 
+@post("/approve", seen="plan", has_written_names=True, role="admin", scope=scopes.APPROVE_CHANGE, ask="workers")
 async def approve_plan(control: ControlBus, request: ApproveRequest) -> Approved:
-    """Signs a plan with a key."""
+    """Signs a plan with a key of [bus] approvers."""
     bus = control.bus
     if bus is None:
         signed, needed = await sign_stopped(control, request["plan"], request["key"], request.get("reason", ""))
@@ -167,6 +180,7 @@ async def approve_plan(control: ControlBus, request: ApproveRequest) -> Approved
     return {"signed": list(signed), "next": command if is_complete else f"esb approve {words}, another key"}
 
 
+@post("/reload", seen=NO_PREVIEW, has_written_names=True, role="admin", ask="all_or_none")
 async def reload_config(control: ControlBus, request: ReloadRequest) -> Applied:
     """Applies the configuration on disk without a plan. Raises BadRequest unless `[bus] reload` is "watch"."""
     bus = control.require_bus()
@@ -181,8 +195,16 @@ async def reload_config(control: ControlBus, request: ReloadRequest) -> Applied:
     return await _describe_change(bus, before, await config_versions.reload(bus, action, dry=dry))
 
 
+@post(
+    "/rollback",
+    seen="running",
+    has_written_names=True,
+    role="admin",
+    ask="all_or_none",
+    after_dry_run=lambda tried: {"table": tried.get("earlier")},
+)
 async def roll_back_config(control: ControlBus, request: RollbackRequest) -> RolledBack:
-    """Applies an earlier configuration."""
+    """Goes back to a previous configuration."""
     bus = control.require_bus()
     action = parse_action(request, "rollback")
     before = bus.config
@@ -214,6 +236,7 @@ async def _describe_change(bus: Bus, before: Config, plan: PlannedChange) -> App
     }
 
 
+@post("/replan", seen="deliveries", role="admin")
 async def replan_deliveries(control: ControlBus, request: OutputsRequest) -> Resent:
     """Replaces the outputs of waiting deliveries, without a second delivery. The response has their current ids.
     Deliveries that are in progress, may have reached the target, were corrected by a person, or conflict with their

@@ -14,6 +14,8 @@ from esb.admin.changes.config_plan import DEFAULT_LAST, PlanHashes
 from esb.admin.changes.impact_view import hide_in_impact
 from esb.admin.changes.plan_main import MadePlan, PlanErrors, PlanJob
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints import scopes
+from esb.admin.endpoints.declarations import get
 from esb.admin.request_parsing import BadRequest
 from esb.admin.request_types import PlanRequest
 from esb.admin.store import config_history
@@ -31,9 +33,22 @@ class SignedPlan(MadePlan):
     signed: list[str]
 
 
+@get(
+    "/plan",
+    has_written_names=True,
+    role="admin",
+    payloads="partly",
+    payload_field="details",
+    scope=scopes.SEE_CHANGE,
+    ask="one",
+    is_slow=True,
+)
 async def show_plan(control: ControlBus, request: PlanRequest) -> SignedPlan | PlanHashes | PlanErrors:
-    """The plan as `esb plan --json` prints it, with its approvers in `signed`. Where nothing changes, the response has
-    the hashes only; where no plan can be made, only `errors`. Raises Busy when it takes too long."""
+    """What the configuration on disk would change; move is OLD=NEW, several with commas between them.
+
+    The plan as `esb plan --json` prints it, with its approvers in `signed`. Where nothing changes, the response has the
+    hashes only; where no plan can be made, only `errors`. Raises Busy when it takes too long.
+    """
     bus = control.require_bus()
     _parse_last(request)
     if not await asyncio.to_thread(differs_from_disk, bus.config, bus.registry):

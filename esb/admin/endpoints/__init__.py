@@ -1,18 +1,36 @@
-"""Every endpoint of the admin API, by subject: its method, path, parameters and handler. The HTTP server, the OpenAPI
-document and the command line use this list."""
+"""The endpoints of the admin API. Each is declared at its handler, by a decorator of `declarations.py`. The HTTP server
+and the OpenAPI document use their list."""
 
 from collections.abc import Sequence
 from functools import cache
+from types import ModuleType
+from typing import Any, get_type_hints
 
-from esb.admin.endpoints.endpoint import NO_PREVIEW, Endpoint
+from esb.admin.endpoints.declarations import DECLARATIONS, Handler
+from esb.admin.endpoints.endpoint import Endpoint
 from esb.hooks import call_hook, hook_spec
 
-__all__ = ["NO_PREVIEW", "Endpoint", "find_endpoint", "list_endpoints"]
+__all__ = ["Endpoint", "endpoint_of", "find_endpoint", "list_declared", "list_endpoints"]
 
 
 @hook_spec
 def esb_endpoints() -> Sequence[Endpoint] | None:
     """Returns endpoints for the admin API."""
+
+
+@cache
+def endpoint_of(handler: Handler[Any, Any]) -> Endpoint:
+    """The endpoint of a declared handler. The first sentence of the docstring is its summary."""
+    method, path, seen, options = DECLARATIONS[handler]
+    about = " ".join((handler.__doc__ or "").split()).partition(". ")[0].removesuffix(".")
+    request = get_type_hints(handler)["request"]
+    return Endpoint(method=method, path=path, about=about, handler=handler, request=request, seen=seen, **options)
+
+
+def list_declared(*modules: ModuleType) -> list[Endpoint]:
+    """The endpoints whose handlers are in these modules."""
+    handlers = [handler for module in modules for handler in DECLARATIONS if handler.__module__ == module.__name__]
+    return [endpoint_of(handler) for handler in handlers]
 
 
 @cache

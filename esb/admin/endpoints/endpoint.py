@@ -1,31 +1,24 @@
-"""The declaration of an endpoint, and the check of its parameters."""
+"""An endpoint as the server runs it, and the check of its parameters."""
 
 import re
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
-from typing import Annotated, Any, Final, Literal, NotRequired, Required, get_args, get_origin, get_type_hints
+from collections.abc import Iterator, Mapping
+from typing import Annotated, Any, Literal, NotRequired, Required, get_args, get_origin, get_type_hints
 
 from msgspec import Struct
 from msgspec.structs import force_setattr
 
 from esb.admin.access.path_keys import hide_in_paths
 from esb.admin.access.route_scope import PAYLOADS_WITHIN, WITHIN, RouteScope
-from esb.admin.api.merge_rules import MemberResponse
 from esb.admin.api.name_fields import NameMark, translate_names
 from esb.admin.api.payload_fields import withhold_payloads
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints.declarations import AfterDryRun, Asked, Handler, InWorkers, Merge, Payloads
 from esb.admin.plain_values import to_plain
 from esb.admin.request_parsing import WITHHELD, BadRequest, NotFound, check_unicode
 from esb.admin.request_types import NoParameters
 from esb.config.specs.access import Role
 from esb.engine.store.parts.registry import require_uids_alone
 from esb.message.ids import DERIVED_UID_PATTERN
-
-Handler = Callable[[ControlBus, Any], Awaitable[Mapping[str, object]]]
-"""Takes the request type of its endpoint and returns a TypedDict."""
-Post = Callable[[str, Mapping[str, Any]], Awaitable[tuple[int, Any]]]
-"""Sends parameters to a path, and returns the status and the response."""
-NO_PREVIEW: Final = "no preview"
-"""The `seen` of a POST endpoint that only looks, or whose request says all that it does."""
 
 
 class Parameter(Struct, frozen=True):
@@ -46,19 +39,19 @@ class Endpoint(Struct, frozen=True, kw_only=True):
     method: str
     path: str
     about: str
-    handler: Handler
+    handler: Handler[Any, Mapping[str, object]]
     request: type = NoParameters
     seen: str = ""
     """The parameter that binds a POST request to the preview that its caller has seen, or `NO_PREVIEW`. The handler
     then acts only on what that preview showed. Each form of the page must have this field."""
-    ask: Literal["all", "workers", "one", "first", "all_or_none"] = "all"
+    ask: Asked = "all"
     """The members that answer: all workers and nodes; or of this machine all workers, any one, or the first, whose
     store has the things that exist only once. With "all_or_none" all workers must pass a dry run before any changes."""
-    merge: Callable[[Sequence[MemberResponse]], Sequence[MemberResponse]] = list
+    merge: Merge = list
     """Chooses or joins whole responses of members. The marks in their type (`merge_rules`) then merge the fields."""
-    after_dry_run: Callable[[Mapping[str, object]], Mapping[str, object]] | None = None
+    after_dry_run: AfterDryRun | None = None
     """Takes the response of that dry run, and returns the parameters that it has decided."""
-    in_workers: Callable[[Post, Post, Mapping[str, Any]], Awaitable[tuple[int, Any]]] | None = None
+    in_workers: InWorkers | None = None
     """Makes a change of several steps in place of the handler, by requests to the first worker and to all or none."""
     is_slow: bool = False
     """A worker gets as much time as for a plan. It always does with "first"."""
@@ -68,7 +61,7 @@ class Endpoint(Struct, frozen=True, kw_only=True):
     """The handler takes and returns the names in the files. Any other works with the stored names of renamed parts."""
     rejection: str = ""
     role: Role | None = None
-    payloads: Literal["never", "partly", "always"] = "never"
+    payloads: Payloads = "never"
     payload_field: str = ""
     has_troubles: bool = False
     """It names the fields at which messages have failed, and is not told whether its caller may see payloads."""

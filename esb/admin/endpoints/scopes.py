@@ -20,7 +20,6 @@ SEE_SELECTION: Final = RouteScope(("see",), named.of_selection)
 SEE_NAMES: Final = RouteScope(("see",), keep=own.in_names)
 SEE_MESSAGE: Final = RouteScope(("see",), named.of_message, own.in_message)
 SEE_EXPLANATION: Final = RouteScope(("see",), named.of_message, own.in_explanation)
-SEE_TRACE: Final = RouteScope(("see",), named.of_trace, own.in_trace)
 SEE_WAITING: Final = RouteScope(("see",), named.of_selection, own.in_waiting)
 
 REPLAY_SELECTION: Final = RouteScope(("replay",), named.of_selection)

@@ -8,6 +8,8 @@ from typing import Any, TypedDict
 from esb.admin.access.redactor import masking_redactor
 from esb.admin.api.name_fields import TargetName, translate_names
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints import scopes
+from esb.admin.endpoints.declarations import NO_PREVIEW, post
 from esb.admin.held.troubles import Trouble
 from esb.admin.request_parsing import BadRequest, check_name
 from esb.admin.request_types import InjectRequest, TryRequest
@@ -31,8 +33,9 @@ class TestResult(TypedDict):
     warnings: list[str]
 
 
+@post("/try", seen=NO_PREVIEW, payloads="always", ask="one")
 async def run_test(control: ControlBus, request: TryRequest) -> TestResult:
-    """Sends a marked message through a route and compares the outcome with the expected one."""
+    """Runs a test in the running bus: its message (base64) is sent to other targets, or to none."""
     bus = control.require_bus()
     route = check_name("route", request["route"], bus.config.routes, control.names)
     stand_ins = dict(request.get("to") or {})
@@ -75,8 +78,17 @@ class Injected(WithNext):
     reply: ReplyJson | None
 
 
+@post(
+    "/inject",
+    seen=NO_PREVIEW,
+    payloads="partly",
+    payload_field="reply",
+    scope=scopes.EDIT_ROUTE,
+    ask="one",
+    rejection="the route refuses the message",
+)
 async def inject_message(control: ControlBus, request: InjectRequest) -> Injected:
-    """Hands a message to a route as its source would. With an `actor` it is recorded, and the reply is masked."""
+    """Sends a message (base64) to a route. With an `actor` it is recorded, and the reply is masked."""
     bus = control.require_bus()
     route = check_name("route", request["route"], control.config.routes, control.names)
     bus.pauses.refuse_after_restore(route)

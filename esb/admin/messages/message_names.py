@@ -5,6 +5,8 @@ from typing import TypedDict
 
 from esb.admin.access.redactor import Redactor
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints import scopes
+from esb.admin.endpoints.declarations import get
 from esb.admin.messages.message_words import MAX_NAMED_IDS, format_name
 from esb.admin.request_parsing import BadRequest
 from esb.admin.request_types import NamesRequest
@@ -15,6 +17,7 @@ class MessageNames(TypedDict):
     names: dict[str, str]
 
 
+@get("/names", scope=scopes.SEE_NAMES)
 async def list_names(control: ControlBus, request: NamesRequest) -> MessageNames:
     """The names of these messages or deliveries by their ids."""
     ids = request.get("ids", [])

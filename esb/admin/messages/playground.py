@@ -8,6 +8,8 @@ import msgspec
 from esb.admin.access.pasted_rights import list_held_secrets, require_payloads_for, require_tables
 from esb.admin.access.redactor import Redactor
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints import scopes
+from esb.admin.endpoints.declarations import NO_PREVIEW, post
 from esb.admin.messages.step_view import ExplanationJson, explain_steps
 from esb.admin.request_parsing import BadRequest, check_name
 from esb.admin.request_types import PlaygroundRequest
@@ -30,9 +32,12 @@ class PastedExplanation(ExplanationJson):
     protected: list[str]
 
 
+@post("/playground", seen=NO_PREVIEW, scope=scopes.EDIT_ROUTE, payloads="partly", payload_field="protected", ask="one")
 async def explain_pasted(control: ControlBus, request: PlaygroundRequest) -> PastedExplanation:
-    """The cases, the steps with their outputs, and the deliveries of a message, by the running configuration. Raises
-    UnknownName, BadRequest, Forbidden, and ConfigUnavailable for a stopped route."""
+    """Explains how a route would treat a message (base64), with the output of each step; nothing is stored or sent.
+
+    Raises UnknownName, BadRequest, Forbidden, and ConfigUnavailable for a stopped route.
+    """
     return await explain_with(control, control.config, request)
 
 

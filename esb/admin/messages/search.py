@@ -17,6 +17,8 @@ from esb.admin.api.merge_rules import MemberResponse
 from esb.admin.api.name_fields import TargetName
 from esb.admin.api.payload_fields import NO_RIGHT
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints import scopes
+from esb.admin.endpoints.declarations import get
 from esb.admin.held.troubles import describe_code
 from esb.admin.messages.message_words import MAX_QUERY_CHARS
 from esb.admin.messages.search_terms import (
@@ -157,13 +159,24 @@ class SearchResult(SearchPage):
     by_key: bool
 
 
+def merge_searches(responses: Sequence[MemberResponse]) -> Sequence[MemberResponse]:
+    """Joins the pages of several members into one."""
+    pages = [item.answer for item in responses if item.status == 200]
+    failed = [item for item in responses if item.status != 200]
+    return [MemberResponse("", 200, _join_pages(pages)), *failed] if len(pages) > 1 else responses
+
+
+@get("/search", payloads="partly", payload_field="match", merge=merge_searches, scope=scopes.SEE_SELECTION)
 async def search_messages(control: ControlBus, request: SearchRequest) -> SearchResult:
-    """The newest messages that meet all criteria. `q` is an id, a part of one, or a business key. Where it is none, it
-    is the beginning of a key, or a part of a file name, of a reason or of the answer to a failed attempt; in double
-    quotes it is no key. With `bodies` it has words of the body. `incomplete` says that time ran out; `before` is the
-    parameter for the next page; `unsearched` counts the bodies that could not be read. A text that is no key is
-    also looked for in the bodies of held messages; `held_incomplete` says that time ran out there. The
-    messages whose whole `once` key is `q` are found beside all these."""
+    """Finds messages by id, business key, file name, reason, words in the body, route, target, state and time.
+
+    `q` is an id, a part of one, or a business key. Where it is none, it is the beginning of a key, or a part of a file
+    name, of a reason or of the answer to a failed attempt; in double quotes it is no key. With `bodies` it has words of
+    the body. `incomplete` says that time ran out; `before` is the parameter for the next page; `unsearched` counts the
+    bodies that could not be read. A text that is no key is also looked for in the bodies of held messages;
+    `held_incomplete` says that time ran out there. The messages whose whole `once` key is `q` are found beside all
+    these.
+    """
     search = await _parse_filters(control, request)
     limit = parse_limit(request, PAGE_SIZE)
     query = _parse_query(request)
@@ -369,13 +382,6 @@ def _shown_texts(hit: Match, texts: MessageTexts, redactor: Redactor) -> Iterato
         if redactor.knows_hidden_values:
             yield "answer", f"{target}: {redactor.redact_answer(answer)}"
     yield "reason", hit["trouble"]
-
-
-def merge_searches(responses: Sequence[MemberResponse]) -> Sequence[MemberResponse]:
-    """Joins the pages of several members into one."""
-    pages = [item.answer for item in responses if item.status == 200]
-    failed = [item for item in responses if item.status != 200]
-    return [MemberResponse("", 200, _join_pages(pages)), *failed] if len(pages) > 1 else responses
 
 
 def _join_pages(responses: Sequence[Mapping[str, Any]]) -> dict[str, Any]:

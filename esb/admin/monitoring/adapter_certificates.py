@@ -10,6 +10,7 @@ lazy from cryptography.x509 import Certificate
 
 from esb.admin.api.merge_rules import Earliest, Identity
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints.declarations import get
 from esb.admin.plain_values import format_time
 from esb.admin.request_parsing import check_name
 from esb.admin.request_types import ConnectionRequest
@@ -63,6 +64,7 @@ def _describe(certificate: Certificate) -> str:
     return f'"{subject}" (SHA-256 {fingerprint}, ends {certificate.not_valid_after_utc.date()})'
 
 
+@get("/certificates")
 async def list_certificates(control: ControlBus, request: ConnectionRequest) -> CertificateList:
     """The certificates of the sources and targets that use a connection, or that a row makes. Raises UnknownName."""
     config = control.config

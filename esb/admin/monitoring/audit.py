@@ -11,6 +11,7 @@ from msgspec import Struct
 
 from esb.admin.access.withheld_fields import ActionText
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints.declarations import get
 from esb.admin.monitoring.journal import list_spellings
 from esb.admin.request_parsing import BadRequest, parse_limit, parse_past_time
 from esb.admin.request_types import RecordsRequest, VerifyRequest
@@ -112,8 +113,9 @@ def name_both(authors: Sequence[str], approver: str) -> str:
     return ", ".join([*authors, *([f"approved by {approver}"] if approver else [])])
 
 
+@get("/audit", role="admin", is_slow=True)
 async def list_records(control: ControlBus, request: RecordsRequest) -> Records:
-    """One page of each store's records. A page may be empty although more follow."""
+    """The records of the audit log with their hashes, by store. A page may be empty although more follow."""
     positions = {found[0]: found[1] for found in _parse(_POSITION, request.get("after", ()), "after")}
     stores = await _find_stores(control)
     return {
@@ -171,8 +173,9 @@ def _record_json(record: Record) -> RecordJson:
     }
 
 
+@get("/audit/verify", role="admin", is_slow=True)
 async def verify_chains(control: ControlBus, request: VerifyRequest) -> Verified:
-    """The state of each store's chain, also against the heads of an earlier verification."""
+    """Verifies the hash chain of each store's audit log."""
     given = _parse(_HEAD, request.get("heads", ()), "heads")
     heads = {store: Link(int(number), bytes.fromhex(digits)) for store, number, digits in given}
     return {"stores": [await _verify(store, heads, control.current_time) for store in await _find_stores(control)]}

@@ -1,12 +1,15 @@
 """The endpoints for health checks, and the problems of a bus."""
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Final, Literal, TypedDict
 
+from esb.admin.api.merge_rules import MemberResponse
 from esb.admin.changes.approvals import ChangeState
 from esb.admin.changes.unapplied_files import describe_unapplied
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints import scopes
+from esb.admin.endpoints.declarations import get
 from esb.admin.held.troubles import describe_code
 from esb.admin.monitoring.client_certificates import certificate_information, certificate_problems
 from esb.admin.monitoring.concurrency_limits import ConcurrencyLimits
@@ -49,11 +52,37 @@ class Readiness(TypedDict):
     problems: list[ProblemJson]
 
 
+@get("/health", scope=scopes.SEE_HEALTH, ask="workers")
 async def read_health(control: ControlBus, request: NoParameters) -> Health:
     """Whether the process is alive."""
     return {"state": "up", "bus": control.config.bus.name}
 
 
+def name_members(responses: Sequence[MemberResponse]) -> Sequence[MemberResponse]:
+    """Adds the name of its member to each problem, where there are several members."""
+
+    def add_name(item: MemberResponse) -> MemberResponse:
+        problems = [{**problem, "at": item.name} for problem in item.answer["problems"]]
+        return MemberResponse(item.name, 200, {**item.answer, "problems": problems})
+
+    return [add_name(item) if item.name and item.status == 200 and len(responses) > 1 else item for item in responses]
+
+
+def _merge_readiness(responses: Sequence[MemberResponse]) -> Sequence[MemberResponse]:
+    """Orders the workers' readiness responses, so that a worker that is not ready decides the state. A worker without a
+    response makes the bus degraded.
+    """
+    answered = [
+        MemberResponse(item.name, 200, item.answer) for item in responses if item.status and "state" in item.answer
+    ]
+    degraded = (
+        [MemberResponse("", 200, {"state": "degraded", "problems": []})] if len(answered) < len(responses) else []
+    )
+    answered.sort(key=lambda item: bool(item.answer["state"] == "ready"))
+    return name_members([*degraded, *answered, *(item for item in responses if not item.status)])
+
+
+@get("/ready", merge=_merge_readiness, ask="workers")
 async def read_readiness(control: ControlBus, request: NoParameters) -> Readiness:
     """Whether this node should get messages; "degraded" with the reasons when one of its parts does not run. Problems
     of the broker and of other nodes are reported too, but leave this one ready. So do a paused connection and a

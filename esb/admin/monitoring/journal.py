@@ -8,6 +8,7 @@ from msgspec import Struct
 from esb.admin.access.withheld_fields import ActionText
 from esb.admin.api.merge_rules import LastEvents
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints.declarations import get
 from esb.admin.request_parsing import BadRequest, parse_limit, parse_past_time
 from esb.admin.request_types import JournalRequest
 from esb.admin.serializers import format_time
@@ -53,6 +54,7 @@ def list_spellings(text: str, names: Names) -> set[str]:
     return {text, names.inverse.in_text(text), *bare}
 
 
+@get("/actions")
 async def list_actions(control: ControlBus, request: JournalRequest) -> Journal:
     """The actions of operators, the newest first."""
     rows = await control.query(

@@ -6,6 +6,8 @@ from esb.admin.access.redactor import masking_redactor
 from esb.admin.access.withheld_fields import AttemptText
 from esb.admin.api.merge_rules import Earliest, Identity, LastEvents
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints import scopes
+from esb.admin.endpoints.declarations import get
 from esb.admin.held.dead_letter_commands import details_reader
 from esb.admin.messages.waiting_reasons import last_error_text
 from esb.admin.monitoring.backlog_trend import BacklogTrend
@@ -64,6 +66,7 @@ class LastAnswer(TypedDict):
     failed_attempts: LastEvents[AnswerJson]
 
 
+@get("/last-answer", payloads="partly", payload_field="answer", scope=scopes.SEE_LAST_ANSWER)
 async def show_last_answer(control: ControlBus, request: LastAnswerRequest) -> LastAnswer:
     """The beginning of the response to the newest failed attempt of each store, the newest first."""
     await control.check_known("target", request["target"])
@@ -78,6 +81,7 @@ async def show_last_answer(control: ControlBus, request: LastAnswerRequest) -> L
     }
 
 
+@get("/activity/{scope}", scope=scopes.SEE_ACTIVITY)
 async def show_activity(control: ControlBus, request: ActivityRequest) -> Activity | TargetActivity:
     """Returns the counts by hour and the pause of one route or target. `hours` count by the hour in which each message
     was accepted, the oldest first.

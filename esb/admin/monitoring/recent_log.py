@@ -9,6 +9,7 @@ from typing import Final, NamedTuple, TypedDict
 
 from esb.admin.api.merge_rules import LastEvents
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints.declarations import get
 from esb.admin.monitoring.system_view import process_name
 from esb.admin.request_parsing import parse_limit
 from esb.admin.request_types import LogRequest
@@ -67,8 +68,9 @@ class LogLines(TypedDict):
     log: LastEvents[LogLineJson]
 
 
+@get("/log", role="admin", payloads="always")
 async def list_log_lines(control: ControlBus, request: LogRequest) -> LogLines:
-    """The newest lines of this process."""
+    """The newest lines of the log, masked."""
     bus = control.require_bus()
     level = LEVELS[request.get("level", "info")]
     source = process_name(control)

@@ -8,10 +8,13 @@ from typing import Annotated, TypedDict, cast
 from esb.admin.api.merge_rules import Identity
 from esb.admin.api.name_fields import NameMark
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints import scopes
+from esb.admin.endpoints.declarations import get
 from esb.admin.monitoring.bus_status import BusStatus, Connections, HeldCounts, ProbeStatus
 from esb.admin.monitoring.connections import list_pools, read_connection_states
-from esb.admin.monitoring.health import list_information, list_problems
+from esb.admin.monitoring.health import list_information, list_problems, name_members
 from esb.admin.monitoring.part_status import TargetStatus, list_routes, list_targets, read_stored_figures
+from esb.admin.monitoring.past_outages import without_past_outages
 from esb.admin.monitoring.scheduled_probes import ProbeResults
 from esb.admin.monitoring.source_lag import list_source_lags
 from esb.admin.monitoring.status_part import esb_status
@@ -50,6 +53,7 @@ class Accounting(TypedDict):
     inboxes: list[InboxJson]
 
 
+@get("/account")
 async def check_accounting(control: ControlBus, request: NoParameters) -> Accounting:
     """The accounting check: every figure is counted again."""
     books = await control.query(accounting.check_accounting_now)
@@ -82,6 +86,7 @@ class Summary(TypedDict):
     held: dict[str, int]
 
 
+@get("/summary", has_written_names=True, scope=scopes.SEE_SUMMARY)
 async def read_summary(control: ControlBus, request: NoParameters) -> Summary:
     """The names of routes, targets, tables and open incidents, and the number of held items of each kind."""
     config = control.config.written
@@ -92,6 +97,7 @@ async def read_summary(control: ControlBus, request: NoParameters) -> Summary:
     return {"named": named, "held": await control.query(route_figures.count_by_queue)}
 
 
+@get("/status", merge=lambda responses: name_members(without_past_outages(responses)), scope=scopes.SEE_STATUS)
 async def read_status(control: ControlBus, request: NoParameters) -> BusStatus:
     """Routes, targets, the backlog, dead letters and problems."""
     stored = await read_stored_figures(control)

@@ -8,6 +8,7 @@ from typing import Final, TypedDict
 
 from esb.admin.api.merge_rules import Identity
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints.declarations import get
 from esb.admin.request_types import NoParameters
 from esb.admin.serializers import format_time
 from esb.admin.store import disk_usage
@@ -79,6 +80,7 @@ def process_name(control: ControlBus) -> str:
     return ", ".join([*node, *worker]) or control.config.bus.name
 
 
+@get("/system")
 async def show_system(control: ControlBus, request: NoParameters) -> SystemJson:
     """Returns this process's store with its size and disk forecast, and the plugins.
 

@@ -12,6 +12,8 @@ from msgspec.structs import replace
 from esb.admin.api.merge_rules import Earliest, Identity
 from esb.admin.api.name_fields import NameMark, PartName, RouteName, TargetName
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints import scopes
+from esb.admin.endpoints.declarations import get
 from esb.admin.monitoring.traffic_meter import TrafficMeter
 from esb.admin.request_types import NoParameters
 from esb.admin.serializers import format_time
@@ -110,6 +112,7 @@ _PLACE_KEYS: Final = ("queue", "topic", "table", "cron")
 Figures = defaultdict[Any, RatesJson]
 
 
+@get("/traffic", scope=scopes.SEE_TRAFFIC)
 async def read_traffic(control: ControlBus, request: NoParameters) -> Traffic:
     """Returns the recent traffic of routes, targets and the links between them. A figure that is absent is 0."""
     now = control.current_time
@@ -174,6 +177,7 @@ def _list_failing(bus: Bus) -> list[FailingPart]:
     return [{"name": name, "first": format_time(at)} for name, at in since.items()]
 
 
+@get("/graph", has_written_names=True, ask="one", scope=scopes.SEE_GRAPH)
 async def read_graph(control: ControlBus, request: NoParameters) -> GraphJson:
     """The systems and routes of the running configuration, without logins. `endings` are the cases that lead to no
     recipient. `sources` has those of each route with their queue, topic or table. `systems` has an entry for each

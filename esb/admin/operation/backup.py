@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints.declarations import NO_PREVIEW, post
 from esb.admin.request_parsing import BadRequest, parse_action
 from esb.admin.request_types import BackupRequest
 from esb.admin.serializers import ProblemJson, WithNext
@@ -63,8 +64,9 @@ def private_folder_error(place: Path, point: Path) -> StoreError:
     )
 
 
+@post("/backup", seen=NO_PREVIEW, role="admin", ask="workers")
 async def back_up_store(control: ControlBus, request: BackupRequest) -> BackedUp:
-    """Copies the store, as of one moment and with all bodies, into a new folder."""
+    """Backs up the store into a new folder on the machine of the bus."""
     backed_up = await make_backup(bus_data_folder(control.config.data_folder), request, control.access.copy_to)
     await control.record_action(parse_action(request, "backup"), backed_up["backup"])
     return backed_up

@@ -11,6 +11,8 @@ from esb.admin.changes.target_probe import LookupProbe
 from esb.admin.changes.waiting_report import UpdateReport, describe_total
 from esb.admin.changes.waiting_update import compare_waiting
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints import scopes
+from esb.admin.endpoints.declarations import NO_PREVIEW, post
 from esb.admin.monitoring.connections import read_connections
 from esb.admin.request_parsing import BadRequest, NotFound, check_name, parse_action, parse_time
 from esb.admin.request_types import Action, PauseRequest, ResumeRequest
@@ -45,6 +47,7 @@ class Drained(WithNext):
     drained: bool
 
 
+@post("/pause", seen=NO_PREVIEW, scope=scopes.PAUSE_PART)
 async def pause(control: ControlBus, request: PauseRequest) -> Paused:
     """Pauses a target, a route or a connection, with the reason."""
     bus = control.require_bus()
@@ -59,8 +62,12 @@ async def pause(control: ControlBus, request: PauseRequest) -> Paused:
     return {"paused": shown, "next": f"esb resume {shown}"}
 
 
+@post("/resume", seen="seen", scope=scopes.RESUME_PART)
 async def resume(control: ControlBus, request: ResumeRequest) -> Resumed:
-    """Ends a pause. `outdated` has the deliveries of a target that are now sent with old content."""
+    """Ends a pause, or acknowledges a notice.
+
+    `outdated` has the deliveries of a target that are now sent with old content.
+    """
     if request["scope"] == "notice":
         return await _acknowledge(control, request)
     if request["scope"] == "lookup":
@@ -176,6 +183,7 @@ def _parse_scope(control: ControlBus, request: PauseRequest | ResumeRequest) -> 
     return scope, check_name(scope, name, known[scope], control.names)
 
 
+@post("/drain", seen=NO_PREVIEW, role="admin", ask="workers")
 async def drain_bus(control: ControlBus, request: Action) -> Drained:
     """Closes the sources and waits for the deliveries in progress. The process goes on and answers requests."""
     bus = control.require_bus()

@@ -10,6 +10,7 @@ from esb.admin.api.members import Members
 from esb.admin.api.name_fields import SourceName, show_source
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import find_endpoint
+from esb.admin.endpoints.declarations import NO_PREVIEW, post
 from esb.admin.operation.sources import resolve_source_name
 from esb.admin.request_parsing import BadRequest, SourceNotClosed, check_name, parse_action, parse_time
 from esb.admin.request_types import ReleaseSourceRequest, SeekSourceRequest
@@ -45,9 +46,13 @@ class SourceReleased(TypedDict):
     is_closed: bool
 
 
+@post(SEEK_PATH, seen=NO_PREVIEW, ask="one")
 async def seek_source(control: ControlBus, request: SeekSourceRequest) -> SourceSought:
-    """Sets the position of a source at its broker. The source must be paused, and every worker and node must respond:
-    a position that stayed in one store would undo the change."""
+    """Sets a paused source to an offset or a time at its broker.
+
+    The source must be paused, and every worker and node must respond: a position that stayed in one store would undo
+    the change.
+    """
     known = {name.removeprefix("route."): (route.name, spec) for name, route, spec in sources_of(control.config)}
     name = check_name("source", resolve_source_name(control.config, request["name"]), known, control.names)
     route, spec = known[name]
@@ -75,8 +80,12 @@ async def seek_source(control: ControlBus, request: SeekSourceRequest) -> Source
     return {"reset": name, "offsets": offsets, "next": f"esb resume route {route}" if is_running else "esb run"}
 
 
+@post(RELEASE_PATH, seen=NO_PREVIEW, role="admin", is_internal=True)
 async def release_source(control: ControlBus, request: ReleaseSourceRequest) -> SourceReleased:
-    """Waits until a paused source is closed in this process, then deletes its positions in these partitions."""
+    """For workers and nodes: deletes the positions of a paused source.
+
+    Waits until a paused source is closed in this process, then deletes its positions in these partitions.
+    """
     source = f"route.{request['name']}"
     states = [] if control.bus is None else [state for state in control.bus.inbound.sources if state.name == source]
     with suppress(TimeoutError):

@@ -10,6 +10,7 @@ from esb.admin.api.merge_rules import Identity
 from esb.admin.api.name_fields import SourceName, show_source
 from esb.admin.api.payload_fields import NO_RIGHT
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints.declarations import NO_PREVIEW, get, post
 from esb.admin.monitoring.source_lag import SourceLag, list_source_lags, merge_lags
 from esb.admin.request_parsing import BadRequest, UnknownName, check_name, parse_action
 from esb.admin.request_types import ResetSourceRequest, RunSourceRequest, Withholding
@@ -56,6 +57,7 @@ class SourceRun(WithNext):
     started: SourceName
 
 
+@get("/sources", payloads="partly", payload_field="position")
 async def list_sources(control: ControlBus, request: Withholding) -> SourceList:
     """The sources that have a position or a lag. Of several nodes, the one that runs a source gives its position in
     `running_at`. A position is a payload, because it is made of the values of messages; an offset is none."""
@@ -88,8 +90,9 @@ async def _read_position(control: ControlBus, name: str, spec: SourceSpec) -> st
         return f"the position of its last reset no longer fits its options: {error}"
 
 
+@post("/sources/reset", seen=NO_PREVIEW)
 async def reset_source(control: ControlBus, request: ResetSourceRequest) -> SourceReset:
-    """Lets a source begin at its configured start, or at the given values."""
+    """Lets a source begin at its start, or at other values; an id makes it one reset for all workers."""
     known = _with_position(control.config)
     name = resolve_source_name(control.config, request["name"])
     shown = show_source(control.names, name)
@@ -115,8 +118,12 @@ async def reset_source(control: ControlBus, request: ResetSourceRequest) -> Sour
     return {"reset": name, "position": position, "next": "esb sources"}
 
 
+@post("/sources/run", seen=NO_PREVIEW)
 async def run_source(control: ControlBus, request: RunSourceRequest) -> SourceRun:
-    """Lets an export or a poll run outside its schedule. A poll goes on from its position, so it repeats nothing."""
+    """Lets an export or a poll run now, and keeps its position; an id makes it one run for all workers.
+
+    A poll goes on from its position, so it repeats nothing.
+    """
     control.require_bus()
     known = {name.removeprefix("route."): spec for name, _, spec in sources_of(control.config)}
     name = check_name("source", resolve_source_name(control.config, request["name"]), known, control.names)

@@ -4,6 +4,7 @@ from typing import TypedDict
 
 from esb.admin.api.merge_rules import Earliest, Identity
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints.declarations import NO_PREVIEW, get, post
 from esb.admin.monitoring.subscription_lag import SubscriptionLag, list_lag
 from esb.admin.request_parsing import BadRequest, check_name, parse_action, parse_past_time
 from esb.admin.request_types import NoParameters, ReplayEventsRequest
@@ -32,6 +33,7 @@ class EventsReplayed(WithNext):
     events: int
 
 
+@get("/topics")
 async def list_topics(control: ControlBus, request: NoParameters) -> TopicList:
     """Topics with stored events and topics of the configuration, and all subscriptions."""
     stored = {name: (count, oldest) for name, count, oldest in await control.query(topic_events.count_events)}
@@ -50,6 +52,7 @@ async def list_topics(control: ControlBus, request: NoParameters) -> TopicList:
     return {"topics": topics, "subscriptions": subscriptions, "next": command}
 
 
+@post("/topics/replay", seen=NO_PREVIEW)
 async def replay_subscription(control: ControlBus, request: ReplayEventsRequest) -> EventsReplayed:
     """Sends the events since a time to a subscription again, as new messages of its route."""
     config = control.config

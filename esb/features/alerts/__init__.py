@@ -11,11 +11,11 @@ lazy from prometheus_client import Metric
 
 from esb.hooks import hook
 lazy from esb.admin.control_bus import ControlBus
-lazy from esb.admin.endpoints import Endpoint
+lazy from esb.admin.endpoints import Endpoint, list_declared
 lazy from esb.admin.monitoring.bus_status import BusStatus
 lazy from esb.admin.monitoring.status_part import StatusPart
 lazy from esb.engine.bus import Bus
-lazy from esb.features.alerts.endpoints import ENDPOINTS
+lazy from esb.features.alerts import endpoints, figures
 lazy from esb.features.alerts.gauges import alarm_gauges, read_details
 lazy from esb.features.alerts.pages import PAGE_PART
 lazy from esb.features.alerts.records import channel_problems, read_open_names, read_status_fields
@@ -38,7 +38,7 @@ def esb_pages() -> PagePart:
 
 @hook
 def esb_endpoints() -> Sequence[Endpoint]:
-    return ENDPOINTS
+    return list_declared(endpoints, figures)
 
 
 @hook

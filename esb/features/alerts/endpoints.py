@@ -1,17 +1,16 @@
 """The endpoints that list incidents and test a channel."""
 
-from typing import Final, TypedDict
+from typing import TypedDict
 
 from esb.admin.access.own_entries import shows_incident
 from esb.admin.access.route_scope import Fields, Limit, RouteScope
 from esb.admin.control_bus import ControlBus
-from esb.admin.endpoints import NO_PREVIEW, Endpoint
+from esb.admin.endpoints.declarations import NO_PREVIEW, get, post
 from esb.admin.monitoring.bus_status import IncidentJson
 from esb.admin.request_parsing import check_name, parse_action
 from esb.admin.request_types import Action, Flag
 from esb.errors import describe
 from esb.features.alerts.channels import NotSent, send_notification
-from esb.features.alerts.figures import read_figures
 from esb.features.alerts.notification import describe_test
 from esb.features.alerts.records import incident_json, read_incidents
 
@@ -43,6 +42,18 @@ class ChannelTested(TypedDict):
     said: str
 
 
+async def _keep_own(limit: Limit, request: Fields, response: Fields) -> Fields:
+    """Reduces a response to the incidents and alerts of the routes that the user may see."""
+    incidents = [{**item, "also": []} for item in response["incidents"] if shows_incident(limit, item)]
+    watched = [
+        name
+        for name, alert in limit.control.config.alerts.items()
+        if any(map(alert.spec.covers_route, limit.routes)) or any(map(limit.shows_target, alert.spec.targets))
+    ]
+    return {"incidents": incidents, "watched": sorted(watched)}
+
+
+@get("/alerts", scope=RouteScope(("see",), keep=_keep_own))
 async def list_alerts(control: ControlBus, request: AlertsRequest) -> AlertList:
     """The open incidents, the newest first; with `all` the resolved ones too."""
     incidents = await read_incidents(control.query)
@@ -50,6 +61,7 @@ async def list_alerts(control: ControlBus, request: AlertsRequest) -> AlertList:
     return {"incidents": [incident_json(item) for item in shown], "watched": sorted(control.config.alerts)}
 
 
+@post("/alerts/test", seen=NO_PREVIEW, ask="one")
 async def send_test(control: ControlBus, request: TestAlertRequest) -> ChannelTested:
     """Sends a test notification from the running bus, with its secrets and over its network."""
     bus = control.require_bus()
@@ -63,36 +75,3 @@ async def send_test(control: ControlBus, request: TestAlertRequest) -> ChannelTe
     except NotSent as error:
         return {"channel": name, "ok": False, "said": describe(error)}
     return {"channel": name, "ok": True, "said": "the notification was accepted"}
-
-
-async def _keep_own(limit: Limit, request: Fields, response: Fields) -> Fields:
-    """Reduces a response to the incidents and alerts of the routes that the user may see."""
-    incidents = [{**item, "also": []} for item in response["incidents"] if shows_incident(limit, item)]
-    watched = [
-        name
-        for name, alert in limit.control.config.alerts.items()
-        if any(map(alert.spec.covers_route, limit.routes)) or any(map(limit.shows_target, alert.spec.targets))
-    ]
-    return {"incidents": incidents, "watched": sorted(watched)}
-
-
-ENDPOINTS: Final = (
-    Endpoint(
-        method="GET",
-        path="/alerts",
-        about="The open incidents of the alerts; with all the resolved ones too",
-        handler=list_alerts,
-        scope=RouteScope(("see",), keep=_keep_own),
-        request=AlertsRequest,
-    ),
-    Endpoint(method="GET", path="/alerts/figures", about="The figures that alerts check", handler=read_figures),
-    Endpoint(
-        method="POST",
-        path="/alerts/test",
-        seen=NO_PREVIEW,
-        about="Sends a test notification to a channel",
-        handler=send_test,
-        request=TestAlertRequest,
-        ask="one",
-    ),
-)

@@ -12,6 +12,7 @@ import msgspec
 from esb.admin.api.merge_rules import Identity
 from esb.admin.api.name_fields import RouteName, TargetName
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints.declarations import get
 from esb.admin.monitoring.adapter_certificates import read_certificate_ends
 from esb.admin.monitoring.client_certificates import find_certificate_uses
 from esb.admin.monitoring.traffic_meter import TrafficMeter
@@ -89,9 +90,13 @@ def compared_hours(now: float, zone: tzinfo) -> list[int]:
     return [int((last - timedelta(weeks=count)).timestamp() // HOUR_S) for count in range(WEEKS + 1)]
 
 
+@get("/alerts/figures")
 async def read_figures(control: ControlBus, request: NoParameters) -> AlertFigures:
-    """Failed attempts and logins since the start, volumes by hour, certificates, the disk, the incidents here,
-    and the causes of held items."""
+    """The figures that alerts check.
+
+    Failed attempts and logins since the start, volumes by hour, certificates, the disk, the incidents here, and the
+    causes of held items.
+    """
     bus = control.require_bus()
     config = control.config
     now = control.current_time

@@ -9,13 +9,14 @@ from functools import partial
 
 from esb.hooks import hook
 lazy from esb.admin.changes.approvals import ChangeState
-lazy from esb.admin.endpoints import Endpoint
+lazy from esb.admin.endpoints import Endpoint, list_declared
 lazy from esb.admin.monitoring.status_part import StatusPart
 lazy from esb.engine.bus import Bus
 lazy from esb.engine.reload import ChangeSteps, PreparedChange
 lazy from esb.engine.slots import Setup
+lazy from esb.features.canary import endpoints
 lazy from esb.features.canary.control import CanaryTrials, change_steps, start_configured
-lazy from esb.features.canary.endpoints import CANARY_ENDPOINTS, list_alarms, read_figures
+lazy from esb.features.canary.endpoints import list_alarms, read_figures
 lazy from esb.features.canary.promotion import promote_automatically
 lazy from esb.features.canary.slot import CanarySlot
 
@@ -42,7 +43,7 @@ def esb_change(bus: Bus, change: PreparedChange) -> ChangeSteps:
 
 @hook
 def esb_endpoints() -> Sequence[Endpoint]:
-    return CANARY_ENDPOINTS
+    return list_declared(endpoints)
 
 
 @hook

@@ -1,7 +1,7 @@
 """Endpoints for the canary: its status, and the commands that start, undo and promote it."""
 
 from collections.abc import Sequence
-from typing import Final, Literal, TypedDict
+from typing import Literal, TypedDict
 
 from msgspec import to_builtins
 
@@ -10,7 +10,7 @@ from esb.admin.changes.approvals import ChangeState
 from esb.admin.changes.impact_view import ImpactJson, hide_in_impact
 from esb.admin.changes.seen_config import require_seen_config
 from esb.admin.control_bus import ControlBus
-from esb.admin.endpoints.endpoint import NO_PREVIEW, Endpoint
+from esb.admin.endpoints.declarations import NO_PREVIEW, get, post
 from esb.admin.monitoring.bus_status import CanaryFigures
 from esb.admin.request_parsing import parse_action
 from esb.admin.request_types import Action, ChangeRequest, SwitchRequest, Withholding
@@ -86,6 +86,7 @@ def prefer_trials(responses: Sequence[MemberResponse]) -> Sequence[MemberRespons
     return others if any(item.status == 200 for item in others) else responses
 
 
+@get("/canary", payloads="partly", payload_field="details", merge=prefer_trials)
 async def canary_status(control: ControlBus, request: Withholding) -> CanaryStatus | NoCanaryStatus:
     """The state of the trial: the compared messages, the differences, and the messages sent by the canary's
     configuration."""
@@ -141,23 +142,35 @@ def _next_command(bus: Bus, trial: CanaryTrial, sent: list[TargetMessages]) -> s
     )
 
 
+@post(
+    "/canary/start",
+    seen="table",
+    role="admin",
+    ask="all_or_none",
+    after_dry_run=lambda tried: {"table": tried.get("table")},
+)
 async def start_canary(control: ControlBus, request: SwitchRequest) -> CanaryState:
-    """Starts the trial with the current content of the file."""
+    """Starts the test of the configuration that [bus] canary names."""
     action = parse_action(request, "canary start")
     file = request.get("table", "")
     trial = await start(control.require_bus(), action, file, dry=bool(request.get("dry")))
     return _state_response(trial.state, trial.config.hash)
 
 
+@post("/canary/undo", seen=NO_PREVIEW, role="admin", ask="one")
 async def undo_canary(control: ControlBus, request: Action) -> CanaryState:
-    """Ends the trial, at every node of the group."""
+    """Ends the test: the running configuration processes all new messages, on every node."""
     trial = running_trial(control.require_bus())
     await trial.undo(parse_action(request, "canary undo"))
     return _state_response(trial.state, trial.config.hash)
 
 
+@post("/canary/promote", seen="configuration", role="admin", ask="all_or_none")
 async def promote_canary(control: ControlBus, request: PromoteRequest) -> CanaryState:
-    """Makes the canary's configuration the running one: on request of a person, or because the trial has passed."""
+    """Applies the tested configuration; with proven only if esb may do that by itself and the test is complete.
+
+    Makes the canary's configuration the running one: on request of a person, or because the trial has passed.
+    """
     bus = control.require_bus()
     dry = bool(request.get("dry"))
     if seen := request.get("configuration"):
@@ -212,49 +225,3 @@ def list_alarms(bus: Bus) -> list[ProblemJson]:
     title = "A new configuration has failed its trial"
     command = "esb canary status"
     return [{"component": "canary", "state": "degraded", "title": title, "reason": trial.alarm, "command": command}]
-
-
-CANARY_ENDPOINTS: Final = (
-    Endpoint(
-        method="GET",
-        path="/canary",
-        payloads="partly",
-        payload_field="details",
-        about="The configuration that is being tested, and the results",
-        handler=canary_status,
-        merge=prefer_trials,
-        request=Withholding,
-    ),
-    Endpoint(
-        method="POST",
-        path="/canary/start",
-        seen="table",
-        role="admin",
-        about="Starts the test of the configuration that [bus] canary names",
-        handler=start_canary,
-        request=SwitchRequest,
-        ask="all_or_none",
-        after_dry_run=lambda tried: {"table": tried.get("table")},
-    ),
-    Endpoint(
-        method="POST",
-        path="/canary/undo",
-        seen=NO_PREVIEW,
-        role="admin",
-        about="Ends the test: the running configuration processes all new messages, on every node",
-        handler=undo_canary,
-        request=Action,
-        ask="one",
-    ),
-    Endpoint(
-        method="POST",
-        path="/canary/promote",
-        seen="configuration",
-        role="admin",
-        about="Applies the tested configuration; with proven only if esb may do that by itself and the "
-        "test is complete",
-        handler=promote_canary,
-        request=PromoteRequest,
-        ask="all_or_none",
-    ),
-)

@@ -13,7 +13,7 @@ lazy from contextlib import AbstractAsyncContextManager
 from msgspec.structs import replace
 
 from esb.hooks import hook
-lazy from esb.admin.endpoints import Endpoint
+lazy from esb.admin.endpoints import Endpoint, list_declared
 lazy from esb.admin.monitoring.status_part import StatusPart
 lazy from esb.cli.cli_part import CliPart, DoctorChecks
 lazy from esb.config.model import Config
@@ -26,9 +26,8 @@ lazy from esb.engine.register.matching import Register
 lazy from esb.engine.reload import ChangeSteps, PreparedChange
 lazy from esb.engine.slots import Setup
 lazy from esb.engine.store.staged.key_owners import is_owner_target
-lazy from esb.features.cluster.change_endpoints import CHANGE_ENDPOINTS
+lazy from esb.features.cluster import change_endpoints, endpoints
 lazy from esb.features.cluster.doctor import CHECKS
-lazy from esb.features.cluster.endpoints import NODE_ENDPOINTS
 lazy from esb.features.cluster.inbox.inboxes import open_inboxes
 lazy from esb.features.cluster.nodes.group_node import GroupNode, join_group
 lazy from esb.features.cluster.nodes.key_routing import KeyOwnerSender
@@ -71,7 +70,7 @@ def esb_change(bus: Bus, change: PreparedChange) -> ChangeSteps | None:
 
 @hook
 def esb_endpoints() -> Sequence[Endpoint]:
-    return (*NODE_ENDPOINTS, *CHANGE_ENDPOINTS)
+    return list_declared(change_endpoints, endpoints)
 
 
 @hook

@@ -7,7 +7,7 @@ supervisor changes all workers or none.
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any, Final, Literal, Required, TypedDict, cast
+from typing import Any, Literal, Required, TypedDict, cast
 
 from esb.admin.api.members import ask_supervisor
 from esb.admin.api.problem_responses import error_response
@@ -16,7 +16,8 @@ from esb.admin.changes.approvals import NotApproved
 from esb.admin.changes.node_changes import NodeChange, NodeChanges, without_worker
 from esb.admin.changes.plan_process import SignedPlan, show_plan
 from esb.admin.control_bus import ControlBus
-from esb.admin.endpoints import Endpoint, find_endpoint
+from esb.admin.endpoints import find_endpoint
+from esb.admin.endpoints.declarations import get, post
 from esb.admin.request_parsing import parse_action
 from esb.admin.request_types import ChangeRequest, PlanRequest
 from esb.engine.bus import Bus
@@ -44,16 +45,19 @@ class ChangeNodesRequest(ChangeRequest, total=False):
     restore: list[str]
 
 
+@get("/nodes/plan", has_written_names=True, role="admin", payloads="partly", payload_field="details", is_slow=True)
 async def plan_nodes(control: ControlBus, request: PlanRequest) -> NodeChanges:
-    """Previews what this node's configuration files would change, as its part of `esb plan --all-nodes`."""
+    """What the configuration on the disk of each node would change there."""
     return await _respond(control.require_bus(), partial(_plan, control, request))
 
 
+@get("/nodes/earlier", has_written_names=True, role="admin", is_slow=True)
 async def plan_rollbacks(control: ControlBus, request: EarlierOfNodesRequest) -> NodeChanges:
-    """The configuration that this node would return to."""
+    """The configuration that a rollback would return to on each node."""
     return await _respond(control.require_bus(), partial(_plan_rollback, control.require_bus(), request))
 
 
+@post("/nodes/change", seen="hashes", has_written_names=True, role="admin", is_slow=True)
 async def change_nodes(control: ControlBus, request: ChangeNodesRequest) -> NodeChanges:
     """Applies or rolls back a configuration on this node, if the request for several nodes names it.
 
@@ -119,40 +123,3 @@ async def _change(control: ControlBus, request: ChangeNodesRequest, planned: str
         reason = result.get("detail", result["title"])
         return {"state": "unknown" if may_have_changed else "refused", "reason": reason, "code": result["code"]}
     return {"state": "ready"} if request.get("dry") else {"state": "applied", "result": result}
-
-
-CHANGE_ENDPOINTS: Final = (
-    Endpoint(
-        method="GET",
-        path="/nodes/plan",
-        has_written_names=True,
-        role="admin",
-        payloads="partly",
-        payload_field="details",
-        about="What the configuration on the disk of each node would change there",
-        handler=plan_nodes,
-        request=PlanRequest,
-        is_slow=True,
-    ),
-    Endpoint(
-        method="GET",
-        path="/nodes/earlier",
-        has_written_names=True,
-        role="admin",
-        about="The configuration that a rollback would return to on each node",
-        handler=plan_rollbacks,
-        request=EarlierOfNodesRequest,
-        is_slow=True,
-    ),
-    Endpoint(
-        method="POST",
-        path="/nodes/change",
-        seen="hashes",
-        has_written_names=True,
-        role="admin",
-        about="Applies or rolls back on the named nodes, each for itself; ask with dry first",
-        handler=change_nodes,
-        request=ChangeNodesRequest,
-        is_slow=True,
-    ),
-)

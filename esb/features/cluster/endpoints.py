@@ -1,14 +1,13 @@
 """Endpoints that list the nodes of a group with their states, remove a node, and reclaim deliveries."""
 
 from contextlib import suppress
-from typing import Final
 
 import msgspec
 
 from esb.admin.api.name_fields import RouteName, SourceName
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import scopes
-from esb.admin.endpoints.endpoint import NO_PREVIEW, Endpoint
+from esb.admin.endpoints.declarations import NO_PREVIEW, get, post
 from esb.admin.request_parsing import BadRequest, NodeStateUnknown, UnknownName, check_name, parse_action
 from esb.admin.request_types import Action, Named, NoParameters, TargetAction
 from esb.admin.serializers import Forgotten, LossJson, NodeJson, NodeList, WithNext, format_time
@@ -44,6 +43,7 @@ class ForgottenNode(Forgotten):
     homes: list[RouteName]
 
 
+@get("/nodes", scope=scopes.SEE_NODES, ask="one")
 async def list_nodes(control: ControlBus, request: NoParameters) -> NodeList:
     """Lists the nodes of the group with their states: this node first, then the others by name."""
     bus = control.require_bus()
@@ -84,6 +84,7 @@ def _unknown_reason(peers: Membership) -> str:
     return _NOT_CONNECTED_YET if peers.connected else _BROKER_AWAY
 
 
+@post("/nodes/forget", seen=NO_PREVIEW, role="admin", ask="one")
 async def forget_node(control: ControlBus, request: ForgetNodeRequest) -> ForgottenNode:
     """Removes a node from the member list, and records what is lost with it; it is back as soon as it sends a sign of
     life. `dry` only says what would be lost."""
@@ -153,6 +154,7 @@ class Reclaimed(WithNext):
     reclaimed: int
 
 
+@post("/reclaim", seen=NO_PREVIEW)
 async def reclaim_deliveries(control: ControlBus, request: TargetAction) -> Reclaimed:
     """Makes deliveries due again that the broker had for a target, with the same ids. The target may have left the
     configuration."""
@@ -162,33 +164,3 @@ async def reclaim_deliveries(control: ControlBus, request: TargetAction) -> Recl
     count = await node.sent_deliveries.reclaim([target], confirmed=True)
     await control.record_action(parse_action(request, "reclaim"), f"target {target}")
     return {"reclaimed": count, "next": f"esb waiting --target {control.names.shown('target', target)}"}
-
-
-NODE_ENDPOINTS: Final = (
-    Endpoint(
-        method="POST",
-        path="/reclaim",
-        seen=NO_PREVIEW,
-        about="Sends the deliveries again that the broker had for a target",
-        handler=reclaim_deliveries,
-        request=TargetAction,
-    ),
-    Endpoint(
-        method="GET",
-        path="/nodes",
-        about="The nodes of the group",
-        handler=list_nodes,
-        scope=scopes.SEE_NODES,
-        ask="one",
-    ),
-    Endpoint(
-        method="POST",
-        path="/nodes/forget",
-        seen=NO_PREVIEW,
-        role="admin",
-        about="Removes a node that will never come back",
-        handler=forget_node,
-        request=ForgetNodeRequest,
-        ask="one",
-    ),
-)

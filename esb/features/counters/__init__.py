@@ -7,13 +7,12 @@ from collections.abc import Sequence
 from functools import partial
 
 from esb.hooks import hook
-lazy from esb.admin.endpoints import Endpoint
+lazy from esb.admin.endpoints import Endpoint, list_declared
 lazy from esb.admin.monitoring.status_part import StatusPart
 lazy from esb.engine.bus import Bus
 lazy from esb.engine.slots import Setup
-lazy from esb.features.counters import awaited, numbers
-lazy from esb.features.counters.acknowledgements import ACKNOWLEDGEMENT_ENDPOINTS
-lazy from esb.features.counters.endpoints import COUNTER_ENDPOINTS, list_problems
+lazy from esb.features.counters import acknowledgements, awaited, endpoints, numbers
+lazy from esb.features.counters.endpoints import list_problems
 lazy from esb.features.counters.node_owner import join_nodes
 lazy from esb.features.counters.numbering import Numberer
 lazy from esb.features.counters.owner import CounterCall, CounterClient, CounterOwner, LocalOwner, WorkerOwner
@@ -37,7 +36,7 @@ def esb_open(bus: Bus) -> None:
 
 @hook
 def esb_endpoints() -> Sequence[Endpoint]:
-    return (*COUNTER_ENDPOINTS, *ACKNOWLEDGEMENT_ENDPOINTS)
+    return list_declared(acknowledgements, endpoints)
 
 
 @hook

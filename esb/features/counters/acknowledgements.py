@@ -4,7 +4,7 @@ from typing import Final, NotRequired, TypedDict
 
 from esb.admin.api.payload_fields import Reason
 from esb.admin.control_bus import ControlBus
-from esb.admin.endpoints.endpoint import Endpoint
+from esb.admin.endpoints.declarations import get, post
 from esb.admin.request_parsing import BadRequest, NotFound, parse_action, parse_limit
 from esb.admin.request_types import ActionWithReason, Limited
 from esb.admin.serializers import ProblemJson, WithNext, format_time
@@ -56,6 +56,7 @@ class AcksClosed(WithNext):
     closed: int
 
 
+@get("/acks")
 async def list_acknowledgements(control: ControlBus, request: AcksRequest) -> AwaitedList:
     """The refused interchanges, then the waiting ones by their deadline."""
     limit = parse_limit(request, 100)
@@ -76,9 +77,11 @@ async def list_acknowledgements(control: ControlBus, request: AcksRequest) -> Aw
     return {"acks": rows, "next": f"esb trace {rows[0]['messages'][0]}" if rows else ""}
 
 
+@post("/acks/close", seen="ids")
 async def close_acknowledgements(control: ControlBus, request: CloseAcksRequest) -> AcksClosed:
-    """Closes interchanges, so that they are no longer reported or awaited. Raises NotFound when this store has none of
-    them.
+    """Closes interchanges by their ids, or all refused and overdue ones of a target.
+
+    Raises NotFound when this store has none of them.
     """
     ids = request.get("ids", [])
     target = request.get("target")
@@ -122,22 +125,3 @@ def _problem(item: AwaitedDocument) -> ProblemJson:
         "title": printable(f"{item.title[:1].upper()}{item.title[1:]} ({messages}) {what}"),
         "command": "esb acks",
     }
-
-
-ACKNOWLEDGEMENT_ENDPOINTS: Final = (
-    Endpoint(
-        method="GET",
-        path="/acks",
-        about="The interchanges that are refused, or wait for their acknowledgement",
-        handler=list_acknowledgements,
-        request=AcksRequest,
-    ),
-    Endpoint(
-        method="POST",
-        path="/acks/close",
-        seen="ids",
-        about="Closes interchanges by their ids, or all refused and overdue ones of a target",
-        handler=close_acknowledgements,
-        request=CloseAcksRequest,
-    ),
-)

@@ -1,10 +1,10 @@
 """Endpoints that show and set the counters. Every worker and node gets the request, and the owner of the counters
 answers it."""
 
-from typing import Annotated, Final, NotRequired
+from typing import Annotated, NotRequired
 
 from esb.admin.control_bus import ControlBus
-from esb.admin.endpoints.endpoint import NO_PREVIEW, Endpoint
+from esb.admin.endpoints.declarations import NO_PREVIEW, get, post
 from esb.admin.request_parsing import BadRequest, NotFound, parse_action
 from esb.admin.request_types import ActionWithReason, NoParameters
 from esb.admin.serializers import CounterJson, CounterList, ProblemJson, WithNext, format_time
@@ -41,8 +41,9 @@ class CountersConfirmed(WithNext):
     confirmed: int
 
 
+@get("/counters")
 async def list_counters(control: ControlBus, request: NoParameters) -> CounterList:
-    """The counters of this store: none unless it is their owner."""
+    """The counters with their next numbers. The counters of this store: none unless it is their owner."""
     found = await control.query(numbers.read_counters)
     rows: list[CounterJson] = [
         {"id": item.name, "number": item.next, "changed": format_time(item.at), "stopped": item.doubt} for item in found
@@ -50,8 +51,12 @@ async def list_counters(control: ControlBus, request: NoParameters) -> CounterLi
     return {"counters": rows, "uncertain": await control.query(numbers.read_doubt) if found else "", "next": "esb acks"}
 
 
+@post("/counters/set", seen=NO_PREVIEW)
 async def set_counter(control: ControlBus, request: SetCounterRequest) -> CounterSet:
-    """Sets the next number. Raises BadRequest for a lower one without `lower`."""
+    """Sets the next number of a counter; `lower` allows one that was given before.
+
+    Raises BadRequest for a lower one without `lower`.
+    """
     name = request["name"]
     number = request["number"]
     action = parse_action(request, "set")
@@ -79,8 +84,9 @@ async def set_counter(control: ControlBus, request: SetCounterRequest) -> Counte
     return {"name": name, "number": number, "before": before, "next": "esb counters"}
 
 
+@post("/counters/confirm", seen=NO_PREVIEW)
 async def confirm_counters(control: ControlBus, request: ActionWithReason) -> CountersConfirmed:
-    """Lets the stopped counters, and new ones, continue."""
+    """Lets all counters continue as they are, after a restore or the loss of their node."""
     action = parse_action(request, "confirm")
     await _require_owner(control)
 
@@ -135,24 +141,3 @@ async def _counter_problems(control: ControlBus) -> list[ProblemJson]:
             "command": "esb counters",
         }
     ]
-
-
-COUNTER_ENDPOINTS: Final = (
-    Endpoint(method="GET", path="/counters", about="The counters with their next numbers", handler=list_counters),
-    Endpoint(
-        method="POST",
-        path="/counters/set",
-        seen=NO_PREVIEW,
-        about="Sets the next number of a counter; `lower` allows one that was given before",
-        handler=set_counter,
-        request=SetCounterRequest,
-    ),
-    Endpoint(
-        method="POST",
-        path="/counters/confirm",
-        seen=NO_PREVIEW,
-        about="Lets all counters continue as they are, after a restore or the loss of their node",
-        handler=confirm_counters,
-        request=ActionWithReason,
-    ),
-)

@@ -9,13 +9,13 @@ from functools import partial
 
 from esb.hooks import hook
 lazy from esb.admin.control_bus import create_control_bus
-lazy from esb.admin.endpoints import Endpoint
+lazy from esb.admin.endpoints import Endpoint, list_declared
 lazy from esb.admin.monitoring.status_part import StatusPart
 lazy from esb.config.model import Config
 lazy from esb.engine.bus import Bus
+lazy from esb.features.drafts import applying, editing, viewing
 lazy from esb.features.drafts.applied_edits import describe_taken_back
 lazy from esb.features.drafts.deployments import DeploymentWatch, list_problems, notice_deployment
-lazy from esb.features.drafts.endpoints import DRAFT_ENDPOINTS
 lazy from esb.features.drafts.pages import PAGE_PART
 lazy from esb.features.drafts.startup import close_interrupted, import_drafts
 lazy from esb.features.drafts.waiting import list_waiting
@@ -40,7 +40,7 @@ def esb_plan(before: Config, after: Config) -> Sequence[str]:
 
 @hook
 def esb_endpoints() -> Sequence[Endpoint]:
-    return DRAFT_ENDPOINTS
+    return list_declared(applying, editing, viewing)
 
 
 @hook

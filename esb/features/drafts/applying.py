@@ -17,7 +17,7 @@ from esb.admin.changes.new_routes import list_folders_to_make
 from esb.admin.changes.secret_trial import require_readable_secrets
 from esb.admin.changes.target_probe import probe_new_targets
 from esb.admin.control_bus import ControlBus
-from esb.admin.endpoints.endpoint import Post
+from esb.admin.endpoints.declarations import NO_PREVIEW, Post, post
 from esb.admin.request_parsing import BadRequest, DraftOutdated
 from esb.admin.request_types import ApplyRequest
 from esb.admin.serializers import TargetWaiting
@@ -46,8 +46,11 @@ class AppliedDraft(TypedDict):
     waiting: list[TargetWaiting]
 
 
+@post(WRITE_PATH, seen="plan", role="admin", ask="first", has_written_names=True)
 async def write_draft(control: ControlBus, request: DraftApplyRequest) -> ApplyRequest:
-    """Checks a draft, writes its file, and returns the request that applies the file.
+    """The first step of /drafts/apply: checks the draft and writes its file.
+
+    Checks a draft, writes its file, and returns the request that applies the file.
 
     Raises the errors of an apply, and DraftOutdated.
     """
@@ -124,8 +127,12 @@ def _parse_action(request: DraftApplyRequest) -> OperatorAction:
     return OperatorAction(what=BREAK_GLASS if is_forced else "apply", actor=actor_of(request), why=reason)
 
 
+@post(CLOSE_PATH, seen=NO_PREVIEW, role="admin", ask="first", has_written_names=True)
 async def close_draft(control: ControlBus, request: DraftRequest) -> AppliedDraft:
-    """Ends an apply: deletes the draft if its written text runs, and otherwise restores the former files."""
+    """The last step of /drafts/apply: deletes a draft that runs, or puts its file back.
+
+    Ends an apply: deletes the draft if its written text runs, and otherwise restores the former files.
+    """
     draft = await read_draft(control, request)
     config = control.require_bus().config
     if not draft.written:
@@ -140,8 +147,24 @@ async def close_draft(control: ControlBus, request: DraftRequest) -> AppliedDraf
     return {"applied": is_running, "hash": config.hash, "waiting": []}
 
 
+async def apply_in_workers(to_first: Post, to_all: Post, request: Mapping[str, Any]) -> tuple[int, Any]:
+    """Applies a draft in a bus with workers: the first worker writes and closes it, and all apply it."""
+    status, change = await to_first(WRITE_PATH, request)
+    if status != 200:
+        return status, change
+    status, response = await to_all("/apply", change)
+    closing, closed = await to_first(CLOSE_PATH, {"draft": request["draft"]})
+    if status != 200:
+        return status, response
+    return closing, {**closed, "waiting": response["waiting"]}
+
+
+@post(APPLY_PATH, seen="plan", role="admin", ask="first", has_written_names=True, in_workers=apply_in_workers)
 async def apply_draft(control: ControlBus, request: DraftApplyRequest) -> AppliedDraft:
-    """Writes, applies and closes a draft in a bus without workers. It continues if the caller disconnects."""
+    """Writes and applies a draft, if it has this revision and this plan.
+
+    Writes, applies and closes a draft in a bus without workers. It continues if the caller disconnects.
+    """
     return await asyncio.shield(_apply_here(control, request))
 
 
@@ -156,15 +179,3 @@ async def _apply_here(control: ControlBus, request: DraftApplyRequest) -> Applie
                 return closed
             raise
         return {**await close_draft(control, {"draft": request["draft"]}), "waiting": waiting}
-
-
-async def apply_in_workers(to_first: Post, to_all: Post, request: Mapping[str, Any]) -> tuple[int, Any]:
-    """Applies a draft in a bus with workers: the first worker writes and closes it, and all apply it."""
-    status, change = await to_first(WRITE_PATH, request)
-    if status != 200:
-        return status, change
-    status, response = await to_all("/apply", change)
-    closing, closed = await to_first(CLOSE_PATH, {"draft": request["draft"]})
-    if status != 200:
-        return status, response
-    return closing, {**closed, "waiting": response["waiting"]}

@@ -8,6 +8,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints.declarations import NO_PREVIEW, post
 from esb.admin.request_parsing import BadRequest, DraftOutdated, check_name
 from esb.admin.request_types import ActingUser
 from esb.engine.bus import Bus
@@ -51,6 +52,7 @@ async def begin_draft(control: ControlBus, caller: ActingUser, file: str, route:
     return ConfigDraft(id=secrets.token_hex(6), author=actor_of(caller), file=file, route=route, number=number)
 
 
+@post("/drafts/open", seen=NO_PREVIEW, role="admin", ask="first", has_written_names=True)
 async def open_file(control: ControlBus, request: OpenRequest) -> DraftSummary:
     """Begins a draft with the running text of a file."""
     bus = control.require_bus()
@@ -68,6 +70,7 @@ async def _read_edit(control: ControlBus, request: RevisionRequest) -> ConfigDra
     return draft
 
 
+@post("/drafts/save", seen="revision", role="admin", ask="first", has_written_names=True)
 async def save_text(control: ControlBus, request: SaveRequest) -> DraftSummary:
     """Saves the edited text of a draft, even if the text has errors."""
     if len(request["text"]) > MAX_TEXT_CHARS:
@@ -79,6 +82,7 @@ async def save_text(control: ControlBus, request: SaveRequest) -> DraftSummary:
     return summarize(draft)
 
 
+@post("/drafts/merge", seen="revision", role="admin", ask="first", has_written_names=True)
 async def merge_disk(control: ControlBus, request: RevisionRequest) -> DraftSummary:
     """Takes the other changes of its file into the draft. Raises DraftOutdated if both have changed a line."""
     bus = control.require_bus()
@@ -99,6 +103,7 @@ def _merge(bus: Bus, draft: ConfigDraft, on_disk: str) -> ConfigDraft:
         raise DraftOutdated(f"{error}. Undo your change there and merge again, or begin a new draft") from None
 
 
+@post("/drafts/discard", seen="revision", role="admin", ask="first", has_written_names=True)
 async def discard_draft(control: ControlBus, request: RevisionRequest) -> DraftSummary:
     """Deletes a draft."""
     draft = await read_draft(control, request)

@@ -7,6 +7,7 @@ from typing import TypedDict, final
 from esb.admin.changes.plan_main import PlanErrors
 from esb.admin.changes.plan_process import SignedPlan, plan_texts
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints.declarations import NO_PREVIEW, get, post
 from esb.admin.messages.playground import PastedExplanation, explain_with
 from esb.admin.request_types import ActingUser
 from esb.admin.serializers import format_time
@@ -94,12 +95,14 @@ def summarize(draft: ConfigDraft) -> DraftSummary:
     }
 
 
+@get("/drafts", role="admin", ask="first", has_written_names=True)
 async def list_drafts(control: ControlBus, request: ActingUser) -> DraftList:
     """The open drafts, and the files that can be edited."""
     files = list(control.require_bus().config.file_texts)
     return {"drafts": [summarize(item) for item in await read_all(control)], "files": files}
 
 
+@get("/drafts/show", role="admin", ask="first", has_written_names=True)
 async def show_draft(control: ControlBus, request: DraftRequest) -> DraftDetails:
     """One draft, checked against the files on disk as they are now."""
     bus = control.require_bus()
@@ -142,8 +145,9 @@ def _compare(bus: Bus, draft: ConfigDraft, on_disk: str) -> tuple[list[str], lis
     return own, other or ([] if on_disk == draft.base else ["Only hidden values or line ends differ."])
 
 
+@get("/drafts/plan", role="admin", ask="first", has_written_names=True, payloads="partly", payload_field="details")
 async def plan_draft(control: ControlBus, request: DraftPlanRequest) -> DraftPlan | PlanErrors:
-    """The plan of this draft."""
+    """The plan of a draft."""
     bus = control.require_bus()
     draft = await read_draft(control, request)
     checked = await check_draft(bus, draft)
@@ -164,6 +168,15 @@ async def plan_draft(control: ControlBus, request: DraftPlanRequest) -> DraftPla
     }
 
 
+@post(
+    "/drafts/playground",
+    seen=NO_PREVIEW,
+    role="admin",
+    ask="first",
+    has_written_names=True,
+    payloads="partly",
+    payload_field="protected",
+)
 async def explain_on_draft(control: ControlBus, request: DraftMessage) -> PastedExplanation:
     """Runs a pasted message through a draft in the playground. Raises ConfigError if the draft has errors."""
     checked = await check_draft(control.require_bus(), await read_draft(control, request))

@@ -7,9 +7,9 @@ what is left. The engine itself keeps held messages and sends no erased delivery
 from collections.abc import Sequence
 
 from esb.hooks import hook
-lazy from esb.admin.endpoints import Endpoint
+lazy from esb.admin.endpoints import Endpoint, list_declared
 lazy from esb.engine.bus import Bus
-lazy from esb.features.erasure.endpoints import ENDPOINTS
+lazy from esb.features.erasure import erasing, holding
 lazy from esb.features.erasure.erasures import Erasures, HoldComparison, RunningParts
 
 NEEDS = ("caller_limits", "cluster", "drafts", "replay")
@@ -31,4 +31,4 @@ def esb_open(bus: Bus) -> None:
 @hook
 def esb_endpoints() -> Sequence[Endpoint]:
     """Serves `/subject/...`."""
-    return ENDPOINTS
+    return list_declared(erasing, holding)

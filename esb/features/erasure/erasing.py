@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from esb.admin.api.merge_rules import Identity
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints.declarations import NO_PREVIEW, post
 from esb.admin.messages.message_view import MessageDetails, describe_message
 from esb.admin.request_parsing import BadRequest, NotFound, parse_action
 from esb.admin.serializers import format_time
@@ -160,8 +161,9 @@ class SavedKeys(TypedDict):
     not_seen: list[Place]
 
 
+@post("/subject/keys", seen=NO_PREVIEW, role="admin", is_slow=True)
 async def save_keys(control: ControlBus, request: KeysRequest) -> SavedKeys:
-    """Computes and stores the keys of the messages that are older than a key."""
+    """Computes a business key for the messages that were stored before their route had it."""
     name = request["name"]
     await check_key(control, name)
     late = await compute_late_keys(control, name, save=True)
@@ -200,9 +202,11 @@ async def list_unseen(control: ControlBus, key: str, late: LateKeys, value: str 
     return places
 
 
+@post("/subject/find", seen=NO_PREVIEW, role="admin", is_slow=True)
 async def find_subject(control: ControlBus, request: SubjectRequest) -> Found:
-    """Finds the messages of a subject, and says what an erasure would do. Nothing is changed, but the search is
-    recorded.
+    """The messages of a subject, and what an erasure would do; repeat it while it gives new links.
+
+    Nothing is changed, but the search is recorded.
     """
     inboxes = await _list_inboxes(control)
     subject, sources, late = await _parse(control, request)
@@ -213,6 +217,7 @@ async def find_subject(control: ControlBus, request: SubjectRequest) -> Found:
     return {**findings, "holds": holds, "links": sorted(links), "inboxes": inboxes}
 
 
+@post("/subject/export", seen=NO_PREVIEW, role="admin", payloads="always", is_slow=True)
 async def export_subject(control: ControlBus, request: ExportRequest) -> Exported:
     """The subject's own messages with their bodies and deliveries. Shared ones are only listed."""
     inboxes = await _list_inboxes(control)
@@ -259,6 +264,7 @@ def _without_others(config: Config, row: DeliveryRow) -> DeliveryRow:
     return replace(row, note=note, reason=reason, attempt_rows=[replace(item, params={}) for item in row.attempt_rows])
 
 
+@post("/subject/erase", seen="links", role="admin", is_slow=True)
 async def erase_subject(control: ControlBus, request: EraseRequest) -> ErasureReceipt:
     """Erases the subject in this store, purges its files, and begins the search for what is left. Raises OnHold."""
     subject = await parse_subject(control, request["subject"])
@@ -287,8 +293,9 @@ async def erase_subject(control: ControlBus, request: EraseRequest) -> ErasureRe
     }
 
 
+@post("/subject/search", seen=NO_PREVIEW, role="admin", is_slow=True)
 async def search_subject(control: ControlBus, request: SearchRequest) -> Proof:
-    """Lets the search at the end of an erasure go on, or begins it anew."""
+    """Continues the search at the end of an erasure; repeat it until is_searched is true."""
     return await _search(control, request, await parse_subject(control, request["subject"]), _parse_receipt(request))
 
 

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from esb.admin.api.merge_rules import Identity
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints.declarations import NO_PREVIEW, get, post
 from esb.admin.request_parsing import BadRequest, NotFound, parse_action
 from esb.admin.request_types import NoParameters
 from esb.admin.serializers import format_time
@@ -68,6 +69,7 @@ class Released(TypedDict):
     released: str
 
 
+@get("/subject/holds", role="admin", is_slow=True)
 async def list_holds(control: ControlBus, request: NoParameters) -> Holds:
     """The holds without their values, and the erasures that are not complete."""
     return await control.query(_read_holds, control.names)
@@ -94,8 +96,12 @@ def _describe(hold: Hold) -> str:
     return f"route {hold.route}" if hold.subject is None else f"subject by {hold.subject.name}"
 
 
+@post("/subject/hold", seen=NO_PREVIEW, role="admin", is_slow=True)
 async def place_hold(control: ControlBus, request: HoldRequest) -> Placed:
-    """Places a hold. The same hold again changes nothing, so that a store that lacks it can get it."""
+    """Places a legal hold on the messages of a subject or a route.
+
+    The same hold again changes nothing, so that a store that lacks it can get it.
+    """
     store, erasures = require_store(control)
     action = parse_action(request, "hold")
     hold = await _parse_hold(control, request, action)
@@ -136,6 +142,7 @@ async def _parse_hold(control: ControlBus, request: HoldRequest, action: Operato
     return replace(hold, subject=subject, why=subject.removed_from(hold.why))
 
 
+@post("/subject/release", seen=NO_PREVIEW, role="admin", is_slow=True)
 async def release_hold(control: ControlBus, request: ReleaseHoldRequest) -> Released:
     """Ends a hold: retention and waiting erasures then delete its messages."""
     name = request["name"]

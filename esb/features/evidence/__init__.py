@@ -6,10 +6,10 @@
 from collections.abc import Sequence
 
 from esb.hooks import hook
-lazy from esb.admin.endpoints import Endpoint
-lazy from esb.features.evidence.endpoints import EVIDENCE_ENDPOINTS
+lazy from esb.admin.endpoints import Endpoint, list_declared
+lazy from esb.features.evidence import endpoints
 
 
 @hook
 def esb_endpoints() -> Sequence[Endpoint]:
-    return EVIDENCE_ENDPOINTS
+    return list_declared(endpoints)

@@ -2,10 +2,10 @@
 
 import asyncio
 from base64 import b64encode
-from typing import Final, NotRequired, TypedDict
+from typing import NotRequired, TypedDict
 
 from esb.admin.control_bus import ControlBus
-from esb.admin.endpoints.endpoint import Endpoint
+from esb.admin.endpoints.declarations import get
 from esb.admin.request_parsing import BadRequest
 from esb.admin.request_types import ActingUser
 from esb.admin.store import message_queries
@@ -39,8 +39,9 @@ class EvidenceFiles(TypedDict):
     files: list[EvidenceFile]
 
 
+@get("/evidence/{id}", payloads="always", is_slow=True)
 async def read_evidence(control: ControlBus, request: EvidenceRequest) -> EvidenceFiles:
-    """The evidence that this store has for a message. Raises BadRequest if it would show hidden values."""
+    """The signed documents and receipts of a message. Raises BadRequest if it would show hidden values."""
     pieces = await control.query(message_queries.messages, key=f"{EVIDENCE_KEY}={request['id']}", limit=-1)
     if pieces and control.config.hidden_fields:
         redactor = await control.redactor(request, f"message {request['id']}")  # type: ignore[arg-type]
@@ -58,16 +59,3 @@ async def read_evidence(control: ControlBus, request: EvidenceRequest) -> Eviden
             batch = journey.source.get(BATCH_FIELD, "")
             files.append({"id": piece.uid, "name": name, "batch": batch, "content": content.decode()})
     return {"files": files}
-
-
-EVIDENCE_ENDPOINTS: Final = (
-    Endpoint(
-        method="GET",
-        path="/evidence/{id}",
-        payloads="always",
-        about="The signed documents and receipts of a message",
-        handler=read_evidence,
-        is_slow=True,
-        request=EvidenceRequest,
-    ),
-)

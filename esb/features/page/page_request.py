@@ -14,7 +14,8 @@ from esb.admin.access.rights import authorize, principal_of, require_access
 from esb.admin.access.sign_in import LOGIN_MARK
 from esb.admin.api.http_api import Site
 from esb.admin.api.problem_responses import error_response
-from esb.admin.endpoints import NO_PREVIEW, find_endpoint
+from esb.admin.endpoints import find_endpoint
+from esb.admin.endpoints.declarations import NO_PREVIEW
 from esb.admin.messages.message_words import describe_later
 from esb.errors import EsbError
 from esb.features.page.kept_forms import KeptForm

@@ -8,13 +8,14 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 
 from esb.hooks import hook
-lazy from esb.admin.endpoints import Endpoint
+lazy from esb.admin.endpoints import Endpoint, list_declared
 lazy from esb.admin.monitoring.status_part import StatusPart
 lazy from esb.engine.bus import Bus
 lazy from esb.engine.slots import Setup
+lazy from esb.features.quality import endpoints
 lazy from esb.features.quality.counters import QualityCounters
 lazy from esb.features.quality.drift_detector import DriftDetector
-lazy from esb.features.quality.endpoints import ENDPOINTS, drift_information, drift_problems
+lazy from esb.features.quality.endpoints import drift_information, drift_problems
 lazy from esb.features.quality.sender_digests import SenderDigests
 
 
@@ -46,7 +47,7 @@ async def esb_open(bus: Bus) -> AsyncIterator[None]:
 @hook
 def esb_endpoints() -> Sequence[Endpoint]:
     """Serves `/quality` and `/quality/agree`."""
-    return ENDPOINTS
+    return list_declared(endpoints)
 
 
 @hook

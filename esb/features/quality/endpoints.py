@@ -13,7 +13,8 @@ from esb.admin.access.route_scope import Fields, Limit, RouteScope
 from esb.admin.api.merge_rules import Identity
 from esb.admin.api.name_fields import PartName, RouteName
 from esb.admin.control_bus import ControlBus
-from esb.admin.endpoints import Endpoint, scopes
+from esb.admin.endpoints import scopes
+from esb.admin.endpoints.declarations import get, post
 from esb.admin.held.seen_items import count_later
 from esb.admin.request_parsing import BadRequest, parse_action
 from esb.admin.request_types import Action, Count, Seeing
@@ -105,6 +106,12 @@ class DriftAccepted(WithNext, WithLater):
     agreed: int
 
 
+async def _keep_own(limit: Limit, request: Fields, response: Fields) -> Fields:
+    """Reduces a response to the routes that the user may see."""
+    return {**{name: of_routes(limit, response[name]) for name in ("routes", "drift")}, "next": "esb held list"}
+
+
+@get("/quality", scope=RouteScope(("see",), keep=_keep_own))
 async def score_routes(control: ControlBus, request: QualityRequest) -> Quality:
     """The figures of each route, the route with the most bad messages first. A route with several sources has the
     figures of each."""
@@ -180,6 +187,7 @@ async def _read_seen(control: ControlBus, baseline: field_profile.Baseline) -> s
     return await control.query(format_seen, field_profile.mark_of(max(baseline.news.values())))
 
 
+@post("/quality/agree", seen="seen", scope=scopes.EDIT_ROUTE)
 async def accept_drift(control: ControlBus, request: AcceptDriftRequest) -> DriftAccepted:
     """Accepts the drift of a route, so that it is no longer reported."""
     route = request["route"]
@@ -253,29 +261,3 @@ def _figures(count: Callable[[str], int]) -> Figures:
         "duplicates": count("duplicates"),
         "items": count("items"),
     }
-
-
-async def _keep_own(limit: Limit, request: Fields, response: Fields) -> Fields:
-    """Reduces a response to the routes that the user may see."""
-    return {**{name: of_routes(limit, response[name]) for name in ("routes", "drift")}, "next": "esb held list"}
-
-
-ENDPOINTS: Final = (
-    Endpoint(
-        method="GET",
-        path="/quality",
-        about="The data quality of each route, by rule and by day",
-        handler=score_routes,
-        scope=RouteScope(("see",), keep=_keep_own),
-        request=QualityRequest,
-    ),
-    Endpoint(
-        method="POST",
-        path="/quality/agree",
-        seen="seen",
-        about="Accepts the reported changes in the messages of a route as normal",
-        handler=accept_drift,
-        scope=scopes.EDIT_ROUTE,
-        request=AcceptDriftRequest,
-    ),
-)

@@ -9,11 +9,12 @@ from collections.abc import Sequence
 lazy import click
 
 from esb.hooks import hook
-lazy from esb.admin.endpoints import Endpoint
+lazy from esb.admin.endpoints import Endpoint, list_declared
 lazy from esb.admin.monitoring.status_part import StatusPart
 lazy from esb.cli.cli_part import CliPart
 lazy from esb.features.page.page_part import PagePart
-lazy from esb.features.replay.endpoints import REPLAY_ENDPOINTS
+lazy from esb.features.replay import handlers, send_again
+lazy from esb.features.replay.again import handlers as again_handlers
 lazy from esb.features.replay.pages import PAGE_PART
 lazy from esb.features.replay.unfinished import list_problems
 lazy from esb.features.replay.verb_commands import list_verbs
@@ -23,7 +24,7 @@ NEEDS = ("page",)
 
 @hook
 def esb_endpoints() -> Sequence[Endpoint]:
-    return REPLAY_ENDPOINTS
+    return list_declared(handlers, again_handlers, send_again)
 
 
 @hook

@@ -16,6 +16,8 @@ from esb.admin.api.name_fields import TargetName
 from esb.admin.api.payload_fields import NO_RIGHT, PayloadMark, Reason
 from esb.admin.changes.seen_config import require_seen_config
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints import scopes
+from esb.admin.endpoints.declarations import NO_PREVIEW, get, post
 from esb.admin.held.dead_letter_details import PREVIEW_BYTES
 from esb.admin.held.failed_deliveries import DeliveryTrial, try_items
 from esb.admin.held.halted_targets import RejectionPauses, TargetHalt, find_halts, find_resumable, is_operator
@@ -54,6 +56,7 @@ from esb.features.replay.defaults import DEFAULT_RATE, DEFAULT_WAIT
 from esb.features.replay.job import BATCH_ITEMS, ReplayJob, Resending, open_planning
 from esb.features.replay.records import MAX_RECORDED_IDS, ReplayRun
 from esb.features.replay.requests import PreviewRequest, StartReplayRequest, StopReplayRequest
+from esb.features.replay.scopes import REPLAY_RUN, SEE_REPLAY, SEE_REPLAYS
 from esb.features.replay.trials import (
     TrialJson,
     count_replaced_edits,
@@ -191,6 +194,7 @@ class ReplayStopped(WithNext):
     stopped: int
 
 
+@get("/held/{kind}/preview", scope=scopes.SEE_SELECTION, payloads="partly")
 async def preview_replay(control: ControlBus, request: PreviewRequest) -> ReplayPreview:
     """The dry run of a replay. Nothing is changed. `selected` counts all items, `counts` the oldest ones, which are
     planned; `deliveries` shows the first planned ones. The results of `lacking_reply` ready items depend on a reply."""
@@ -284,6 +288,7 @@ async def describe_trial(
     }
 
 
+@post("/replays", seen="seen", scope=REPLAY_RUN)
 async def start_replay(control: ControlBus, request: StartReplayRequest, *, may_resume: bool = True) -> ReplayStarted:
     """Starts a replay and returns at once. A second request with the same name starts nothing. A held item stays
     held if it would overwrite a newer value, unless `keep_newer` is false. Such a delivered item is left out too.
@@ -385,17 +390,20 @@ def _share(bus: Bus, own: int, total: int | None) -> float:
     return 1 / max(bus.cluster.workers.count, 1 + len(bus.cluster.membership.other_ids))
 
 
+@get("/replays", has_troubles=True, scope=SEE_REPLAYS)
 async def list_replays(control: ControlBus, request: NoParameters) -> ReplayList:
     """The replays with their progress."""
     redactor = await control.redactor({}, "")
     return {"replays": [await _run_json(control, run, redactor) for run in await control.query(records.read_runs)]}
 
 
+@get("/replays/{name}", has_troubles=True, scope=SEE_REPLAY)
 async def show_replay(control: ControlBus, request: Named) -> ReplayJson:
     """The progress of one replay. Raises NotFound."""
     return await _run_json(control, await _find_run(control, request), await control.redactor({}, ""))
 
 
+@post("/replays/{name}/stop", seen=NO_PREVIEW, scope=REPLAY_RUN)
 async def stop_replay(control: ControlBus, request: StopReplayRequest) -> ReplayStopped:
     """Stops a replay: nothing more is sent. Items that were sent are still delivered. Raises NotFound."""
     run = await _find_run(control, request)

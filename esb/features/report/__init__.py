@@ -6,12 +6,12 @@
 from collections.abc import Sequence
 
 from esb.hooks import hook
-lazy from esb.admin.endpoints import Endpoint
-lazy from esb.features.report.endpoints import ENDPOINTS
+lazy from esb.admin.endpoints import Endpoint, list_declared
+lazy from esb.features.report import endpoints
 
 NEEDS = ("alerts", "caller_limits", "page", "quality")
 
 
 @hook
 def esb_endpoints() -> Sequence[Endpoint]:
-    return ENDPOINTS
+    return list_declared(endpoints)

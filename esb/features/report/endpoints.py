@@ -3,14 +3,14 @@
 from collections import Counter
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Annotated, Final, TypedDict
+from typing import Annotated, TypedDict
 
 from esb.admin.access.path_keys import hide_unknown_keys, read_known_names
 from esb.admin.api.merge_rules import Earliest, Identity, Latest
 from esb.admin.api.name_fields import PartAndMore, PartName, RouteAndMore, RouteName, TargetName
 from esb.admin.api.payload_fields import NO_RIGHT, Entry, PayloadMark
 from esb.admin.control_bus import ControlBus
-from esb.admin.endpoints import Endpoint
+from esb.admin.endpoints.declarations import get
 from esb.admin.request_parsing import BadRequest, parse_past_time
 from esb.admin.serializers import format_time
 from esb.config.contracts.versions import version_sunsets
@@ -148,6 +148,7 @@ class Report(TypedDict):
     callers: list[CallerJson]
 
 
+@get("/report")
 async def report_period(control: ControlBus, request: ReportRequest) -> Report:
     """Volume, failures, causes, delays and cases of the messages that were accepted since a time, with the
     incidents, the callers, and the counts of the period before."""
@@ -283,14 +284,3 @@ def _target_json(name: str, found: PeriodFigures) -> TargetReport:
         "delays": {BUCKET_NAMES[number]: count for number, (count, _) in delays.items()},
         "seconds": sum(seconds for _, seconds in delays.values()),
     }
-
-
-ENDPOINTS: Final = (
-    Endpoint(
-        method="GET",
-        path="/report",
-        about="Volume, failures, causes, delays, cases, incidents and callers since a time or a duration",
-        handler=report_period,
-        request=ReportRequest,
-    ),
-)

@@ -8,12 +8,13 @@ from collections.abc import Sequence
 from functools import partial
 
 from esb.hooks import hook
-lazy from esb.admin.endpoints import Endpoint
+lazy from esb.admin.endpoints import Endpoint, list_declared
 lazy from esb.admin.monitoring.status_part import StatusPart
 lazy from esb.engine.bus import Bus
 lazy from esb.engine.slots import Setup
+lazy from esb.features.shadow import endpoints
 lazy from esb.features.shadow.comparison import answer_to_compare, compare_stored
-lazy from esb.features.shadow.endpoints import SHADOW_ENDPOINTS, read_figures
+lazy from esb.features.shadow.endpoints import read_figures
 lazy from esb.features.shadow.queries import save_answer
 
 
@@ -30,7 +31,7 @@ def esb_open(bus: Bus) -> None:
 
 @hook
 def esb_endpoints() -> Sequence[Endpoint]:
-    return SHADOW_ENDPOINTS
+    return list_declared(endpoints)
 
 
 @hook

@@ -4,12 +4,12 @@ at an `any_of`)."""
 from collections.abc import Iterable
 from functools import partial
 from itertools import groupby
-from typing import Final, TypedDict
+from typing import TypedDict
 
 from esb.admin.access.redactor import Redactor, masking_redactor
 from esb.admin.api.merge_rules import Earliest, Identity, Latest
 from esb.admin.control_bus import ControlBus
-from esb.admin.endpoints.endpoint import NO_PREVIEW, Endpoint
+from esb.admin.endpoints.declarations import NO_PREVIEW, get, post
 from esb.admin.monitoring.bus_status import ComparisonCounts
 from esb.admin.request_parsing import check_name, parse_action
 from esb.admin.request_types import TargetAction, Withholding
@@ -52,6 +52,7 @@ class Comparisons(TypedDict):
     next: str | None
 
 
+@get("/compared", payloads="partly", payload_field="example")
 async def list_comparisons(control: ControlBus, request: ComparedRequest) -> Comparisons:
     """Each compared target with the number of equal responses and the differences in the others."""
     names = compared_targets(control.config)
@@ -96,8 +97,9 @@ def _example_message(found: Iterable[ResponseDifference]) -> str:
     return next(item.message for item in found if item.what not in (EQUAL, NOT_COMPARED))
 
 
+@post("/compared/forget", seen=NO_PREVIEW)
 async def reset_comparison(control: ControlBus, request: TargetAction) -> Forgotten:
-    """Removes the counted differences of a target, after it was corrected."""
+    """Resets the counters of a compared target."""
     target = check_name("target", request["target"], compared_targets(control.config), control.names)
     await control.access.commit(partial(_reset, target=target, action=parse_action(request, "reset comparison")))
     shown = control.names.shown("target", target)
@@ -118,24 +120,3 @@ async def read_figures(control: ControlBus) -> dict[str, object]:
         if (counts := known.get(name))
     ]
     return {"compared": compared}
-
-
-SHADOW_ENDPOINTS: Final = (
-    Endpoint(
-        method="GET",
-        path="/compared",
-        payloads="partly",
-        payload_field="example",
-        about="The differences between the responses of new and old targets",
-        handler=list_comparisons,
-        request=ComparedRequest,
-    ),
-    Endpoint(
-        method="POST",
-        path="/compared/forget",
-        seen=NO_PREVIEW,
-        about="Resets the counters of a compared target",
-        handler=reset_comparison,
-        request=TargetAction,
-    ),
-)

@@ -13,7 +13,7 @@ from pathlib import Path
 from esb.hooks import hook
 lazy from esb.admin.access.pasted_rights import TableRights
 lazy from esb.admin.control_bus import ControlBus
-lazy from esb.admin.endpoints import Endpoint
+lazy from esb.admin.endpoints import Endpoint, list_declared
 lazy from esb.admin.monitoring.bus_status import WaitingDraft
 lazy from esb.admin.monitoring.status_part import StatusPart
 lazy from esb.admin.request_types import ActingUser
@@ -23,10 +23,22 @@ lazy from esb.config.model import Config
 lazy from esb.engine.bus import Bus
 lazy from esb.engine.reload import ChangeSteps
 lazy from esb.features.page.page_part import PagePart
-lazy from esb.features.tables import draft_pages, pages
+lazy from esb.features.tables import (
+    aftermath,
+    applying,
+    deciding,
+    delivered,
+    draft_pages,
+    editing,
+    exchange,
+    held_items,
+    open_items,
+    pages,
+    review,
+    views,
+)
 lazy from esb.features.tables.changes import restore_stored
 lazy from esb.features.tables.deployments import list_problems
-lazy from esb.features.tables.endpoints import TABLES_ENDPOINTS
 lazy from esb.features.tables.open_edits import describe_taken_back, drop_edits, keep_edits
 lazy from esb.features.tables.rights import list_closed
 lazy from esb.features.tables.row_uses import UseRecorder
@@ -73,7 +85,9 @@ def esb_drop_edits(config: Config, files: Mapping[str, bytes | None]) -> None:
 
 @hook
 def esb_endpoints() -> Sequence[Endpoint]:
-    return TABLES_ENDPOINTS
+    return list_declared(
+        aftermath, applying, deciding, delivered, editing, exchange, held_items, open_items, review, views
+    )
 
 
 @hook

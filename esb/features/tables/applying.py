@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from esb.admin.changes.approvals import ChangeState
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints.declarations import post
 from esb.admin.messages.past_configs import running_replanner
 from esb.admin.request_parsing import BadRequest, Forbidden, parse_time
 from esb.admin.request_types import ActingUser
@@ -68,6 +69,7 @@ def _write_checked(table: Table, draft: TableDraft, content: DraftRows) -> bytes
     return table.write(content.rows)
 
 
+@post("/tables/apply", seen="revision", role="editor", ask="first")
 async def submit_draft(control: ControlBus, request: SubmitRequest) -> TableOutcome:
     """Applies a draft, unless it must wait for an approver or for its time."""
     table, draft = await open_draft(control, request, request["draft"], request["revision"] or 0)
@@ -97,6 +99,7 @@ async def submit_draft(control: ControlBus, request: SubmitRequest) -> TableOutc
     return await _save_state(control, request, table, draft, "submit")
 
 
+@post("/tables/approve", seen="revision", role="editor", ask="first")
 async def approve_draft(control: ControlBus, request: DraftAction) -> TableOutcome:
     """Approves the revision that the approver has seen, and applies it unless its time is still to come."""
     table, draft = await open_draft(control, request, request["draft"], request["revision"] or 0)
@@ -110,6 +113,7 @@ async def approve_draft(control: ControlBus, request: DraftAction) -> TableOutco
     return await _save_state(control, request, table, draft, "approve")
 
 
+@post("/tables/reject", seen="revision", role="editor", ask="first")
 async def reject_draft(control: ControlBus, request: DraftAction) -> TableOutcome:
     """Opens a submitted or scheduled draft again."""
     table, draft = await open_draft(control, request, request["draft"], request["revision"] or 0)
@@ -121,6 +125,7 @@ async def reject_draft(control: ControlBus, request: DraftAction) -> TableOutcom
     return await _save_state(control, request, table, reopened, "withdraw" if is_own else "reject")
 
 
+@post("/tables/discard", seen="revision", role="editor", ask="first")
 async def discard_draft(control: ControlBus, request: DraftAction) -> TableOutcome:
     """Deletes a draft."""
     async with control.require_bus().parts[ChangeState].files_lock:

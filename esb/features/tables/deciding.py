@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from esb.admin.changes.approvals import ChangeState
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints.declarations import post
 from esb.admin.request_parsing import BadRequest
 from esb.errors import EsbError
 from esb.features.drafts import queries
@@ -26,13 +27,15 @@ from esb.features.tables.rights import open_table, require_editor
 from esb.features.tables.table import Table
 
 
+@post("/tables/restore", seen="deployment", role="editor", ask="first")
 async def restore_changes(control: ControlBus, request: DecisionRequest) -> TableOutcome:
     """Restores the edits that a deployed file lacks, on top of that file."""
     return await _decide(control, request, "restore")
 
 
+@post("/tables/accept", seen="deployment", role="editor", ask="first")
 async def accept_file(control: ControlBus, request: DecisionRequest) -> TableOutcome:
-    """Gives up the edits that the deployed file lacks."""
+    """Accepts a deployed file without the edits that it lacks."""
     return await _decide(control, request, "accept")
 
 

@@ -5,6 +5,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints.declarations import get, post
 from esb.admin.request_parsing import parse_time
 from esb.errors import ConfigError
 from esb.features.drafts.draft import actor_of
@@ -49,8 +50,19 @@ async def _find_start(
     return parse_time(replaced_rows_since(entries, request["change"]) or None) or 0.0
 
 
+@get(
+    "/tables/process-again",
+    role="editor",
+    payloads="partly",
+    payload_field="details",
+    example_fields=("findings",),
+    is_slow=True,
+)
 async def preview_after_change(control: ControlBus, request: AfterChangeRequest) -> AgainPreview:
-    """Lists the deliveries that a change of a table would make different, add or leave out. Sends nothing."""
+    """What a change makes different, missing or wrongly sent; repeat it with `after` until that is null.
+
+    Sends nothing.
+    """
     table = await open_table(control, request, request["table"])
     since = await _find_start(control, table, request)
     async with _open_change(control, table, request["change"], since) as change:
@@ -58,6 +70,7 @@ async def preview_after_change(control: ControlBus, request: AfterChangeRequest)
     return preview if may_name_messages(request, table) else {**preview, "findings": [], "examples": []}
 
 
+@post("/tables/process-again", seen="configuration", role="editor", is_slow=True)
 async def process_after_change(control: ControlBus, request: ProcessAfterChangeRequest) -> ReplayStarted:
     """Starts a replay that sends the deliveries which a change of a table makes different or adds."""
     table = await open_for_action(control, request)

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from esb.admin.changes.approvals import ChangeState
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints.declarations import post
 from esb.admin.request_parsing import BadRequest, NotFound
 from esb.admin.request_types import ActingUser
 from esb.config.stored_tables import version_of
@@ -51,6 +52,7 @@ MAX_DRAFTS: Final = 20
 MAX_NAMED_CLASHES: Final = 5
 
 
+@post("/tables/edit", seen="revision", role="editor", ask="first")
 async def edit_table(control: ControlBus, request: EditRequest) -> Edited:
     """Applies edits or an upload to a draft of a table. Creates the draft if the request names none."""
     async with control.require_bus().parts[ChangeState].files_lock:
@@ -209,6 +211,7 @@ def _merge(table: Table, content: DraftRows, other: bytes, prefer: str | None) -
     return based_on(table, [cells for _, cells in table.rows], [cells for _, cells in merged.rows])
 
 
+@post("/tables/merge", seen="revision", role="editor", ask="first")
 async def merge_draft(control: ControlBus, request: MergeRequest) -> Edited:
     """Adds to a draft the changes that were applied since it began, and those of the file on disk."""
     async with control.require_bus().parts[ChangeState].files_lock:
@@ -225,6 +228,7 @@ async def merge_draft(control: ControlBus, request: MergeRequest) -> Edited:
         )
 
 
+@post("/tables/undo", seen="change", role="editor", ask="first")
 async def undo_change(control: ControlBus, request: UndoRequest) -> Edited:
     """Makes the draft that takes one change back, or a row or a cell of it.
 

@@ -14,6 +14,7 @@ from esb.admin.api.merge_responses import Replies
 from esb.admin.changes.approvals import ChangeState
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import find_endpoint
+from esb.admin.endpoints.declarations import NO_PREVIEW, post
 from esb.admin.messages.past_configs import running_replanner
 from esb.admin.request_parsing import BadRequest
 from esb.errors import EsbError
@@ -92,8 +93,12 @@ async def exchange(control: ControlBus, offers: Sequence[str] = ()) -> Replies:
     return replies
 
 
+@post("/tables/exchange", seen=NO_PREVIEW, role="admin", is_slow=True, is_internal=True)
 async def answer_exchange(control: ControlBus, request: ExchangeRequest) -> Exchanged:
-    """Adopts the offered changes, and responds with those that the sender lacks."""
+    """For workers and nodes: exchanges the changes of tables.
+
+    Adopts the offered changes, and responds with those that the sender lacks.
+    """
     try:
         newest = {name: change.at for name, change in (await control.query(history.read_newest)).items()}
         known = {name: float(request["newest"].get(name, 0)) for name in newest}

@@ -11,6 +11,7 @@ from typing import Any
 
 from esb.admin.access.redactor import Received, masking_redactor
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints.declarations import get
 from esb.admin.held.failed_deliveries import StoredItem, read_stored, try_stored
 from esb.admin.held.seen_items import MAX_ROWS
 from esb.admin.messages.message_names import name_messages
@@ -125,6 +126,14 @@ def is_altered(before: Inputs, after: Inputs, item: StoredItem) -> bool:
     return new.verdict in ("changes", "elsewhere") and bool(new.outputs) and old.outputs != new.outputs
 
 
+@get(
+    "/tables/missing",
+    role="editor",
+    payloads="partly",
+    payload_field="cells",
+    example_fields=("examples",),
+    is_slow=True,
+)
 async def list_missing(control: ControlBus, request: MissingRequest) -> MissingRows:
     """Lists the table rows that held messages lack.
 

@@ -7,6 +7,7 @@ from esb.admin.api.members import Members
 from esb.admin.changes import removed_rows
 from esb.admin.changes.removed_rows import StoredPart
 from esb.admin.control_bus import ControlBus, create_control_bus
+from esb.admin.endpoints.declarations import get
 from esb.admin.request_types import NoParameters
 from esb.admin.store.message_queries import nest_counts
 from esb.engine.bus import Bus
@@ -20,7 +21,9 @@ class OpenItems(TypedDict):
     counts: dict[str, dict[str, int]]
 
 
+@get(OPEN_ITEMS_PATH, role="admin", is_internal=True)
 async def read_open_items(control: ControlBus, request: NoParameters) -> OpenItems:
+    """For workers and nodes: the numbers of waiting and held items."""
     counts = await control.query(removed_rows.read_open_items)
     return {"counts": nest_counts((kind, name, count) for (kind, name), count in counts.items())}
 

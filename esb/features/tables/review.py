@@ -12,6 +12,7 @@ from esb.admin.changes.config_plan import DEFAULT_LAST, count_waiting, impact_js
 from esb.admin.changes.impact_view import ImpactJson, hide_in_impact
 from esb.admin.changes.impact_words import MAX_SHOWN, count_tested, describe_fields, describe_impact
 from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints.declarations import get
 from esb.admin.messages.message_names import name_messages
 from esb.admin.messages.past_configs import running_replanner
 from esb.admin.request_parsing import BadRequest, parse_limit
@@ -50,6 +51,14 @@ MAX_NAMED: Final = 20
 """Messages that are named for each effect."""
 
 
+@get(
+    "/tables/review",
+    role="editor",
+    payloads="partly",
+    payload_field="details",
+    example_fields=("messages",),
+    ask="first",
+)
 async def review_draft(control: ControlBus, request: ReviewRequest) -> Review:
     """Returns a draft's changes, errors and conflicts, and its effect on recent messages. Nothing is changed."""
     if not 1 <= request.get("last", DEFAULT_LAST) <= 10_000:

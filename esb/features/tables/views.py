@@ -12,6 +12,7 @@ from esb.admin.api.members import Members
 from esb.admin.api.merge_rules import Latest
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import find_endpoint
+from esb.admin.endpoints.declarations import NO_PREVIEW, get, post
 from esb.admin.request_parsing import BadRequest, parse_limit
 from esb.admin.request_types import ActingUser
 from esb.admin.serializers import format_time
@@ -106,6 +107,7 @@ async def describe_tables(control: ControlBus, caller: ActingUser, tables: Seque
     ]
 
 
+@get("/tables", role="editor", ask="first")
 async def list_tables(control: ControlBus, request: ActingUser) -> TableList:
     """The tables that the caller may know of."""
     tables = [table for table in (await read_catalog(control)).values() if rights.may_list(request, table)]
@@ -122,8 +124,9 @@ async def _open_rows(
     return table, None, DraftRows(table.columns, table.rows, table.rows, 0)
 
 
+@get("/tables/rows", role="editor", ask="first")
 async def show_rows(control: ControlBus, request: RowsRequest) -> Rows:
-    """One page of the rows that a request selects."""
+    """Rows of a table or of a draft, with their use."""
     table, draft, content = await _open_rows(control, request)
     offset = max(request.get("offset", 0), 0)
     limit = parse_limit(request, 100)
@@ -163,6 +166,7 @@ async def show_rows(control: ControlBus, request: RowsRequest) -> Rows:
     }
 
 
+@post("/tables/match", seen=NO_PREVIEW, role="editor", ask="first")
 async def match_rows(control: ControlBus, request: MatchRequest) -> MatchingRows:
     """Returns the rows of a table or draft that match the given values. This does not count as a use."""
     table, _, content = await _open_rows(control, request)
@@ -194,13 +198,18 @@ async def _add_uses(control: ControlBus, table: Table, rows: Sequence[RowJson]) 
                     row["used"], row["last"] = (row["used"] or 0) + found["used"], max(row["last"] or "", found["last"])
 
 
+@post("/tables/uses", seen=NO_PREVIEW, role="admin", is_slow=True)
 async def count_uses(control: ControlBus, request: UseRequest) -> RowUses:
-    """Returns how often the requested rows were used, as counted in this store."""
+    """For workers and nodes: the use of rows.
+
+    Returns how often the requested rows were used, as counted in this store.
+    """
     await control.require_bus().parts[UseRecorder].save()
     uses = await control.query(history.read_uses, request["table"], request["keys"])
     return {"uses": {key: {"used": count, "last": format_time(last)} for key, (count, last) in uses.items()}}
 
 
+@get("/tables/download", role="editor", ask="first")
 async def download_table(control: ControlBus, request: DownloadRequest) -> Download:
     """Returns a table or a draft as CSV, as a workbook, or as the table's own file."""
     table, draft, content = await _open_rows(control, request)
@@ -221,6 +230,7 @@ async def download_table(control: ControlBus, request: DownloadRequest) -> Downl
     return {"name": name, "media": media, "content": b64encode(data).decode()}
 
 
+@get("/tables/history", role="editor", ask="first")
 async def show_history(control: ControlBus, request: HistoryRequest) -> TableHistory:
     """The changes of a table, the newest first."""
     table = await rights.open_table(control, request, request["table"])

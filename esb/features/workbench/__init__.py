@@ -8,10 +8,10 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 
 from esb.hooks import hook
-lazy from esb.admin.endpoints import Endpoint
+lazy from esb.admin.endpoints import Endpoint, list_declared
 lazy from esb.engine.bus import Bus
 lazy from esb.features.page.page_part import PagePart
-lazy from esb.features.workbench.endpoints import WORKBENCH_ENDPOINTS
+lazy from esb.features.workbench import endpoints
 lazy from esb.features.workbench.pages import PAGE_PART
 lazy from esb.features.workbench.process import TrialProcess
 
@@ -30,7 +30,7 @@ async def esb_open(bus: Bus) -> AsyncIterator[None]:
 
 @hook
 def esb_endpoints() -> Sequence[Endpoint]:
-    return WORKBENCH_ENDPOINTS
+    return list_declared(endpoints)
 
 
 @hook

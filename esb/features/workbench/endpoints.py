@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from esb.admin.changes.config_view import mask_of, mask_value
 from esb.admin.control_bus import ControlBus
-from esb.admin.endpoints.endpoint import NO_PREVIEW, Endpoint
+from esb.admin.endpoints.declarations import NO_PREVIEW, post
 from esb.admin.request_parsing import BadRequest, NotFound
 from esb.engine.bus import Bus
 from esb.features.drafts.checking import check_draft, find_hidden
@@ -75,26 +75,43 @@ async def _open_desk(control: ControlBus) -> Desk:
     return Desk(bus.config.file, bus.parts[TrialProcess], read_texts, is_in_bus=True, snapshot_folder=folder)
 
 
+@post(
+    "/workbench/open",
+    seen=NO_PREVIEW,
+    role="admin",
+    ask="first",
+    has_written_names=True,
+    payloads="partly",
+    payload_field="samples",
+)
 async def open_work(control: ControlBus, request: OpenRequest) -> OpenedWork:
+    """The sections of a route for the workbench, with the samples of its tests."""
     desk = await _open_desk(control)
     return {**await desk.open(request), "drafts": [draft.id for draft in await read_all(control)]}
 
 
+@post("/workbench/try", seen=NO_PREVIEW, role="admin", ask="first", has_written_names=True)
 async def try_work(control: ControlBus, request: WorkRequest) -> Tried:
+    """Tries a text on a sample: its fields, results, differences and errors; nothing is stored or sent."""
     desk = await _open_desk(control)
     return await desk.try_work(request)
 
 
+@post("/workbench/suggest", seen=NO_PREVIEW, role="admin", ask="first", has_written_names=True)
 async def suggest_text(control: ControlBus, request: SuggestRequest) -> Suggested:
+    """Suggests maps for samples and their wanted results, or for a schema."""
     desk = await _open_desk(control)
     return await desk.suggest(request)
 
 
+@post("/workbench/vary", seen=NO_PREVIEW, role="admin", ask="first", has_written_names=True)
 async def vary_samples(control: ControlBus, request: WorkRequest) -> Varied:
+    """Lists the variants of samples that their schema allows and a text refuses."""
     desk = await _open_desk(control)
     return await desk.vary(request)
 
 
+@post("/workbench/save", seen="versions", role="admin", ask="first", has_written_names=True)
 async def save_work(control: ControlBus, request: SaveRequest) -> Saved:
     """Saves the editor's text, tables and tests as a draft. Raises ConfigError for errors, and DraftOutdated."""
     desk = await _open_desk(control)
@@ -118,41 +135,3 @@ async def _find_earlier(control: ControlBus, request: SaveRequest) -> ConfigDraf
     if draft.template or draft.file != request["file"]:
         raise BadRequest("this draft is no edit of this file")
     return draft
-
-
-_post: Final = partial(Endpoint, method="POST", seen=NO_PREVIEW, role="admin", ask="first", has_written_names=True)
-WORKBENCH_ENDPOINTS: Final = (
-    _post(
-        path="/workbench/open",
-        payloads="partly",
-        payload_field="samples",
-        about="The sections of a route for the workbench, with the samples of its tests",
-        handler=open_work,
-        request=OpenRequest,
-    ),
-    _post(
-        path="/workbench/try",
-        about="Tries a text on a sample: its fields, results, differences and errors; nothing is stored or sent",
-        handler=try_work,
-        request=WorkRequest,
-    ),
-    _post(
-        path="/workbench/suggest",
-        about="Suggests maps for samples and their wanted results, or for a schema",
-        handler=suggest_text,
-        request=SuggestRequest,
-    ),
-    _post(
-        path="/workbench/vary",
-        about="Lists the variants of samples that their schema allows and a text refuses",
-        handler=vary_samples,
-        request=WorkRequest,
-    ),
-    _post(
-        path="/workbench/save",
-        seen="versions",
-        about="Saves a text as a draft, with its new tables and with samples as tests",
-        handler=save_work,
-        request=SaveRequest,
-    ),
-)

@@ -25,7 +25,7 @@ from esb.admin.api.problem_responses import error_response
 from esb.admin.api.runner import create_runner
 from esb.admin.changes.new_routes import list_folders_to_make
 from esb.admin.changes.trial_components import open_components
-from esb.admin.endpoints import Endpoint
+from esb.admin.endpoints import Endpoint, list_declared
 from esb.admin.request_parsing import DraftOutdated
 from esb.cli.authoring.init import machine_zone
 from esb.clock import SystemClock
@@ -43,8 +43,8 @@ from esb.features.new_map.project import NEW_PROJECT
 from esb.features.page.page_request import ActionNotice, PageRequest, Refused
 from esb.features.page.rendering import STATIC_PATH, render, url
 from esb.features.page.site import serve_static
+from esb.features.workbench import endpoints
 from esb.features.workbench.desk import Desk, FileEdit, FileText
-from esb.features.workbench.endpoints import WORKBENCH_ENDPOINTS
 from esb.features.workbench.excerpt import split_sections
 from esb.features.workbench.pages import HOME, show_workbench
 from esb.features.workbench.process import TrialProcess
@@ -170,7 +170,7 @@ def _build_application(file: Path, route: str, process: TrialProcess) -> web.App
     app.router.add_get("/", begin)
     app.router.add_get(HOME, show)
     app.router.add_get(STATIC_PATH + "{name}", serve_static)
-    for endpoint in WORKBENCH_ENDPOINTS:
+    for endpoint in list_declared(endpoints):
         app.router.add_post(endpoint.path, partial(answer, endpoint))
     app.on_response_prepare.append(add_security_headers)
     return app

@@ -24,12 +24,13 @@ from esb.admin.api.merge_rules import MemberResponse
 from esb.admin.api.problem_responses import error_response
 from esb.admin.control_bus import create_control_bus
 from esb.admin.endpoints import Endpoint, find_endpoint, list_endpoints, scopes
+from esb.admin.messages.message_trace import SEE_TRACE
 from esb.admin.request_parsing import WITHHELD, Forbidden
 from esb.admin.store.config_history import requested_plan
 from esb.config.loader import load
 from esb.config.specs.access import Right, UserSpec
 from esb.errors import ConfigError, Rejected
-from esb.features.replay.endpoints import SEE_REPLAY
+from esb.features.replay.scopes import SEE_REPLAY
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import write_config
 
@@ -245,7 +246,7 @@ async def test_a_page_of_another_route_or_of_the_whole_bus_is_refused(bus: PageB
 @pytest.mark.slow
 async def test_a_field_about_the_whole_bus_that_nobody_has_declared_is_hidden(bus: PageBus) -> None:
     """Only a response that the store limits to the named routes may pass as it is."""
-    limited = (scopes.SEE_SELECTION, scopes.SEE_MESSAGE, scopes.SEE_EXPLANATION, scopes.SEE_TRACE)
+    limited = (scopes.SEE_SELECTION, scopes.SEE_MESSAGE, scopes.SEE_EXPLANATION, SEE_TRACE)
     limited += (SEE_REPLAY, scopes.SEE_OWN_TARGET)
     control = create_control_bus(bus.harness.bus)
     request = {"within": "shop", "scope": "target", "name": "archive", "target": "shop-erp", "route": "shop", "ids": []}
