@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from hashlib import md5
 from io import BytesIO
 from typing import IO, Any, Final, NoReturn, Protocol, cast
+lazy from compression import zstd  # Python can be built without it
 
 import fastavro
 from esb_plugins.formats.avro.schemas import InvalidSchema, parse_reading_schema, parse_schema
@@ -115,8 +116,17 @@ def _unpack_block(codec: str, data: bytes) -> bytes | None:
             return lzma.LZMADecompressor(memlimit=2 * MAX_BLOCK_BYTES).decompress(data, MAX_BLOCK_BYTES + 1)
         case "snappy":
             return _unpack_snappy(data)
+        case "zstandard":
+            return _unpack_zstandard(data)
         case _:
             return None
+
+
+def _unpack_zstandard(data: bytes) -> bytes:
+    try:
+        return zstd.ZstdDecompressor().decompress(data, MAX_BLOCK_BYTES + 1)
+    except zstd.ZstdError as error:
+        raise ValueError(str(error)) from None
 
 
 def _unpack_snappy(data: bytes) -> bytes:

@@ -3,6 +3,7 @@
 import json
 import zlib
 from collections.abc import Callable
+from compression import zstd
 from decimal import Decimal
 from io import BytesIO
 from pathlib import Path
@@ -159,6 +160,14 @@ def container(schema: Any, block: bytes, codec: str = "null", count: int = 1) ->
     return b"Obj\x01" + file.getvalue() + b"s" * 16 + sizes.getvalue() + b"s" * 16
 
 
+def test_a_file_that_another_program_packed_with_zstandard_is_read() -> None:
+    rows = [{"n": number} for number in range(100)]
+    schema = {"type": "record", "name": "Row", "fields": [{"name": "n", "type": "long"}]}
+    file = BytesIO()
+    fastavro.writer(file, schema, rows, codec="zstandard", sync_interval=50)
+    assert opened(AVRO).decode(file.getvalue()).tree == {"rows": rows}
+
+
 def doubled(depth: int) -> Any:
     """A record of 2 ** depth values that take no bytes."""
     if not depth:
@@ -176,13 +185,16 @@ def doubled(depth: int) -> Any:
         (lambda: container({"type": "array", "items": "null"}, b"\xfe\xff\xff\xff\xff\xff\x01\0"), "M390"),
         (lambda: container(doubled(40), b""), "M390"),
         (lambda: container("bytes", zlib.compress(bytes(70_000_000), 1)[2:-4], "deflate"), "M215"),
-        (lambda: container("long", b"\2", "zstandard"), "M210"),
+        (lambda: container("long", b"\2", "lz4"), "M210"),
+        (lambda: container("bytes", zstd.compress(bytes(70_000_000)), "zstandard"), "M215"),
+        (lambda: container("long", b"no frame", "zstandard"), "M210"),
+        (lambda: container("long", zstd.compress(b"\2\4")[:-1], "zstandard", count=2), "M210"),
         (lambda: container("long", b"\2\2", "null"), "M210"),
         (lambda: container("long", b"", "null"), "M210"),
         (lambda: container("double", b"\0\0\0\0\0\0\xf8\x7f", "null"), "M210"),
         (lambda: b"PK\3\4", "M210"),
     ],
-    ids=["holds itself", "takes no bytes", "doubles", "unpacks to much", "unknown packing", "bytes behind", "too short", "nan", "a zip"],
+    ids=["holds itself", "takes no bytes", "doubles", "unpacks to much", "unknown packing", "zstandard unpacks to much", "no zstandard", "cut zstandard", "bytes behind", "too short", "nan", "a zip"],
 )  # fmt: skip
 def test_a_hostile_file_is_refused_before_it_costs_anything(make: Callable[[], bytes], code: str) -> None:
     with pytest.raises(DecodeError) as raised:
