@@ -33,6 +33,8 @@ class Tasks:
         return task
 
     def cancel(self) -> None:
+        """Cancels the tasks. `TaskGroup.cancel` would also cancel the task that opened the bus, and refuse a task that
+        a cancelled one starts to record its end."""
         for task in list(self._tasks):
             task.cancel()
 

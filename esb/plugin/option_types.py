@@ -356,9 +356,18 @@ class Encoding(str):
             codec = codecs.lookup(str(value))
         except LookupError, ValueError:
             raise ValueError(f'"{value}" is not a character encoding; {hint}') from None
-        if codec.name.replace("_", "-").startswith(_REFUSED_ENCODINGS) or not getattr(codec, "_is_text_encoding", True):
+        if codec.name.replace("_", "-").startswith(_REFUSED_ENCODINGS) or not _encodes_text(codec.name):
             raise ValueError(f'"{value}" cannot be used as an encoding for messages; {hint}')
         return cls(codec.name)
+
+
+def _encodes_text(name: str) -> bool:
+    """Whether the codec is a character set, unlike `base64` or `rot13`."""
+    try:
+        "".encode(name)
+    except LookupError, UnicodeError:
+        return False
+    return True
 
 
 class DateFormat(str):

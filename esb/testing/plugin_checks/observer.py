@@ -42,7 +42,7 @@ class Observer(logging.Handler):
         run = asyncio.Handle._run
 
         def measured(handle: Any) -> None:
-            if handle._context.get(_SIDE) != "component":
+            if handle.get_context().get(_SIDE) != "component":
                 return run(handle)
             modules = len(sys.modules)
             begun = _own_seconds()

@@ -1,10 +1,10 @@
 """An AMQP 0-9-1 client: one connection with one channel. It implements only the methods that the adapter needs, and
 never retries.
 
-The adapter does not use aio-pika, for three reasons. aio-pika closes the connection over malformed properties, which
-other systems send (property_parser.py). Its errors do not show whether a message was sent. And it is slower when each
-message is sent by itself: the same loop from queue to queue reaches twice the rate on this client, with a seventh of
-the CPU time (benchmarks/amqp.py).
+The adapter does not use aio-pika, for three reasons. It rejects a message with malformed properties without requeue,
+which loses the message (property_parser.py). Its errors do not show whether a message was sent. And it is slower when
+each message is sent by itself: the same loop from queue to queue reaches twice the rate on this client, with a seventh
+of the CPU time (benchmarks/amqp.py).
 
 The nodes of esb use aio-pika between themselves; esb/features/cluster/rabbitmq/connect.py gives the reason.
 """

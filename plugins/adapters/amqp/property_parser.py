@@ -1,7 +1,7 @@
 """Parses the properties and headers of a message (AMQP 0-9-1, 4.2.5.5 and 4.2.6.1).
 
-The parser accepts malformed values. Client libraries close their connection when a header name is in Latin-1 or a
-timestamp in nanoseconds; the broker then redelivers the same message, which blocks the queue for ever.
+The parser accepts malformed values that other systems send, such as a header name in Latin-1. aiormq rejects such a
+message without requeue, so the broker deletes it unless the queue has a dead letter exchange.
 """
 
 import struct

@@ -57,7 +57,7 @@ class ServerConnection(web.RequestHandler):
         self.peer = str(address[0] if isinstance(address, (list, tuple)) else address)
         if (tls := transport.get_extra_info("ssl_object")) is not None:
             self.certificate = tls.getpeercert(binary_form=True) or b""
-        self._timer = self._loop.call_later(self._limits.header_timeout, self._on_head_timeout)
+        self._start_timer(self._limits.header_timeout, self._on_head_timeout)
 
     def connection_lost(self, exc: BaseException | None) -> None:
         self._stop_timer()
@@ -88,7 +88,7 @@ class ServerConnection(web.RequestHandler):
             self._head_bytes += len(data)
             self._head_tail = data[-3:] if len(data) >= 3 else (self._head_tail + data)[-3:]
             if self._timer is None:
-                self._timer = self._loop.call_later(self._limits.header_timeout, self._on_head_timeout)
+                self._start_timer(self._limits.header_timeout, self._on_head_timeout)
             return self._head_bytes
         size = self._head_bytes + end - len(self._head_tail) + 4
         self._finish_head()
@@ -99,6 +99,9 @@ class ServerConnection(web.RequestHandler):
         self._is_in_head = False
         self._head_bytes = 0
         self._head_tail = b""
+
+    def _start_timer(self, seconds: float, action: Callable[[], None]) -> None:
+        self._timer = asyncio.get_running_loop().call_later(seconds, action)
 
     def _stop_timer(self) -> None:
         if self._timer is not None:
@@ -122,7 +125,7 @@ class ServerConnection(web.RequestHandler):
             self.transport.write(raw_response(code))
             if self.transport.can_write_eof():
                 self.transport.write_eof()
-        self._timer = self._loop.call_later(LINGER_S, self.force_close)
+        self._start_timer(LINGER_S, self.force_close)
 
     def skip_lingering(self) -> None:
         """Closes without waiting for a request body that was never read."""
@@ -211,7 +214,7 @@ class Server(web.Server):
     def __call__(self) -> Any:
         if self.closing:
             return ClosedListener()
-        if len(self._connections) >= self.limits.max_connections:
+        if len(self.connections) >= self.limits.max_connections:
             return TooManyConnections()
         return ServerConnection(
             self,
