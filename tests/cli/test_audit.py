@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 from support.command_bus import CommandBus
+from support.old_stores import create_old_schema
 from support.releases import ARCHIVES_WITHOUT_CHAIN, unpack_stores
 from support.store_builders import accept, opened
 from support.waiting import block_until
@@ -21,7 +22,6 @@ from esb.admin.changes.other_stores import chain_retired_stores
 from esb.cli.monitoring import audit
 from esb.cli.monitoring.audit import format_syslog
 from esb.engine.store.journal_chain import OperatorAction, log_action
-from esb.engine.store.sqlite import migrations
 
 CONFIG = """
 esb = 2
@@ -189,10 +189,9 @@ def test_records_of_an_earlier_release_stay_and_join_the_chain(
     bus: CommandBus, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, steps: int
 ) -> None:
     (tmp_path / "var").mkdir()
-    with monkeypatch.context() as patch, closing(sqlite3.connect(tmp_path / "var/esb.db", isolation_level=None)) as db:
-        patch.setattr(migrations, "MIGRATIONS", migrations.MIGRATIONS[:steps])
+    with closing(sqlite3.connect(tmp_path / "var/esb.db", isolation_level=None)) as db:
         db.execute("PRAGMA auto_vacuum = INCREMENTAL")
-        migrations.create_schema(db, "old")
+        create_old_schema(db, steps + 1)
         db.execute("PRAGMA journal_mode = WAL")
         db.executemany(
             "INSERT INTO action (rowid, at, actor, what, object) VALUES (?, 5, 'old', 'pause', 'x')", [[4], [9]]

@@ -11,6 +11,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 from support.encryption import NEW_KEY, OLD_KEY, cipher_of, encrypting
+from support.old_stores import create_old_database
 from support.store_builders import accept, check_books, delivery, opened, rows_of
 from support.waiting import until
 
@@ -23,7 +24,7 @@ from esb.engine.store.journal_chain import redact_record
 from esb.engine.store.journeys import read_journey
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import Stored
-from esb.engine.store.sqlite import migrations, open_checks
+from esb.engine.store.sqlite import migrations
 from esb.engine.store.store import Store
 from esb.errors import StoreKeyMissing
 from esb.message.cipher import NO_CIPHER
@@ -236,9 +237,7 @@ VALUES (1, 'a', 'source', 'orders', 1, 'quarantined', 'unknown', 'unknown', 1);"
 async def test_an_old_store_gets_all_tables_and_keeps_its_messages(tmp_path: Path, version: int) -> None:
     data = tmp_path / "var"
     data.mkdir()
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(migrations, "MIGRATIONS", migrations.MIGRATIONS[: version - 1])
-        open_checks.create_database(data, "node")
+    create_old_database(data, version)
     with closing(sqlite3.connect(data / "esb.db", isolation_level=None)) as db:
         assert db.executescript(OLD_ROWS).execute("PRAGMA user_version").fetchone() == (version,)
     async with open_engine(tmp_path, encrypting(CONFIG, tmp_path)) as bus:

@@ -11,6 +11,7 @@ from tempfile import TemporaryDirectory
 import click
 import pytest
 from click.testing import CliRunner
+from support.old_stores import create_old_database
 from support.small_configs import registry
 from support.source_rules import list_sources
 
@@ -19,7 +20,8 @@ from esb import cli
 from esb.admin.endpoints import list_endpoints
 from esb.admin.endpoints.openapi import openapi_document
 from esb.config.tools.json_schema import build_schema
-from esb.engine.store.sqlite.open_checks import DATABASE_NAME, create_database
+from esb.engine.store.sqlite.migrations import schema_version
+from esb.engine.store.sqlite.open_checks import DATABASE_NAME
 
 SNAPSHOTS = Path(__file__).with_name("snapshots")
 
@@ -60,8 +62,9 @@ def public_names():
 
 
 def store_schema():
+    """What the migrations make. tests/engine/store/test_schema.py compares a new store with that."""
     with TemporaryDirectory() as folder:
-        create_database(Path(folder), "node")
+        create_old_database(Path(folder), schema_version())
         with closing(sqlite3.connect(Path(folder) / DATABASE_NAME)) as db:
             return [sql for (sql,) in db.execute("SELECT sql FROM sqlite_master WHERE sql NOT NULL ORDER BY name")]
 

@@ -1,5 +1,5 @@
-"""A pytest plugin that makes new stores as copies of one empty store. All migrations for each of them would take a
-tenth of the time of the tests. Stores of other processes, and of other versions, are built as always."""
+"""A pytest plugin that makes new stores as copies of one empty store. That is faster than running the schema for each
+of them. Stores of other processes are built as always."""
 
 import sqlite3
 import threading
@@ -11,21 +11,18 @@ from uuid import uuid4
 import pytest
 
 from esb.config.durable_write import fsync_file
-from esb.engine.store.sqlite import migrations, open_checks
+from esb.engine.store.sqlite import open_checks
 
 
 @pytest.fixture(scope="session", autouse=True)
 def empty_store_built_once(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
-    folder, build, usual = tmp_path_factory.mktemp("empty"), open_checks._build_database, migrations.MIGRATIONS
+    folder = tmp_path_factory.mktemp("empty")
     open_checks.create_database(folder, "node")
     empty = sqlite3.connect(folder / open_checks.DATABASE_NAME, isolation_level=None, check_same_thread=False)
     empty.execute("PRAGMA synchronous = OFF")
     in_use = threading.Lock()
 
     def copy(new_file: Path, node: str) -> None:
-        if migrations.MIGRATIONS is not usual:
-            build(new_file, node)
-            return
         with in_use:
             empty.execute("UPDATE node SET id = ?", (f"{node}-{uuid4().hex[:8]}",))
             new_file.write_bytes(empty.serialize())

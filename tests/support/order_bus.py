@@ -7,16 +7,15 @@ from contextlib import asynccontextmanager, closing
 from pathlib import Path
 from typing import Any
 
-import pytest
 from click.testing import CliRunner
 from support.encryption import encrypting
+from support.old_stores import create_old_schema
 
 from esb.admin.control_bus import create_control_bus
 from esb.admin.messages.message_view import show_message
 from esb.cli import esb
 from esb.config.loader import load
 from esb.config.sections.topics import retention_by_name
-from esb.engine.store.sqlite import migrations
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness
 
@@ -88,10 +87,9 @@ def rewrite_in_version_11(file: Path) -> None:
 def rewrite_in_version(file: Path, version: int) -> None:
     """Replaces a store by one with the same rows in an older schema."""
     old = file.with_name("old.db")
-    with pytest.MonkeyPatch.context() as patch, closing(sqlite3.connect(old, isolation_level=None)) as db:
-        patch.setattr(migrations, "MIGRATIONS", migrations.MIGRATIONS[: version - 1])
+    with closing(sqlite3.connect(old, isolation_level=None)) as db:
         db.execute("PRAGMA auto_vacuum = INCREMENTAL")
-        migrations.create_schema(db, "old")
+        create_old_schema(db, version)
         db.execute("PRAGMA journal_mode = WAL")
         db.execute("ATTACH ? AS new", (str(file),))
         for (table,) in db.execute("SELECT name FROM main.sqlite_schema WHERE type = 'table'").fetchall():

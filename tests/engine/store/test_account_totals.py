@@ -5,6 +5,7 @@ import sqlite3
 from contextlib import closing
 
 import pytest
+from support.old_stores import create_old_schema
 
 from esb.engine.store.outbox.accounting import AccountingEntries
 from esb.engine.store.sqlite import migrations
@@ -23,11 +24,9 @@ def add(db, name, hour, n):
 
 
 @pytest.mark.slow
-def test_the_totals_follow_each_change_in_any_order_of_hours(db, monkeypatch):
+def test_the_totals_follow_each_change_in_any_order_of_hours(db):
     chance = random.Random(1)
-    with monkeypatch.context() as patch:
-        patch.setattr(migrations, "MIGRATIONS", migrations.MIGRATIONS[:19])
-        migrations.create_schema(db, "node")
+    create_old_schema(db, 20)
     for step in range(400):
         if step == 30:
             assert migrations.migrate(db)

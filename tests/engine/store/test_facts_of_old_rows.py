@@ -6,12 +6,13 @@ from pathlib import Path
 
 import pytest
 from support.encryption import OLD_KEY, cipher_of
+from support.old_stores import create_old_database
 from support.own_sentences import BATCH, LOOKALIKES, PLAN, REASONS, SENTENCES
 from support.store_builders import opened, rows_of
 
 from esb.engine.store.encryption.sealing import SealingConnection
 from esb.engine.store.outbox.rows import pack
-from esb.engine.store.sqlite import migrations, open_checks
+from esb.engine.store.sqlite import migrations
 from esb.message.causes import derive_facts
 from esb.message.cipher import NO_CIPHER, Cipher
 
@@ -42,9 +43,7 @@ plain_and_encrypted = pytest.mark.parametrize("cipher", [NO_CIPHER, cipher_of(OL
 
 
 def write_old_store(folder: Path, cipher: Cipher) -> sqlite3.Connection:
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(migrations, "MIGRATIONS", migrations.MIGRATIONS[:18])
-        open_checks.create_database(folder, "node")
+    create_old_database(folder, 19)
     db = sqlite3.connect(folder / "esb.db", factory=SealingConnection)
     with db:
         if cipher.is_on:

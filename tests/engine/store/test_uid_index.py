@@ -8,6 +8,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+from support.old_stores import create_old_database, read_schema
 from support.store_builders import NOW, accept, check_books, message, opened, rows_of, state_of
 
 import esb
@@ -20,7 +21,6 @@ from esb.engine.store.outbox.rows import PendingWrite, add_messages
 from esb.engine.store.reader import open_reader, query_each
 from esb.engine.store.records import Stored
 from esb.engine.store.sqlite import migrations, uid_filter, uid_index
-from esb.engine.store.sqlite.open_checks import create_database
 from esb.engine.store.store import Store
 from esb.errors import StoreError
 from esb.message.ids import NumberedUids, derived_uid, new_uid, uid_of_source_id
@@ -175,13 +175,9 @@ async def test_uids_with_the_same_first_digits_are_told_apart(tmp_path: Path) ->
 
 @pytest.mark.slow
 @pytest.mark.parametrize("version", [10, 19, 20])
-def test_a_command_finds_a_message_in_a_store_that_is_not_converted(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, version: int
-) -> None:
+def test_a_command_finds_a_message_in_a_store_that_is_not_converted(tmp_path: Path, version: int) -> None:
     uid = derived_uid("a")
-    with monkeypatch.context() as patch:
-        patch.setattr(migrations, "MIGRATIONS", migrations.MIGRATIONS[: version - 1])
-        create_database(tmp_path, "node")
+    create_old_database(tmp_path, version)
     with closing(sqlite3.connect(tmp_path / "esb.db")) as db, db:
         db.execute(INSERT, (uid, "source"))
     for read in (open_reader, open_as_migrated):
@@ -196,10 +192,8 @@ async def test_a_store_of_format_20_is_read_and_converted(tmp_path: Path, monkey
     rows = [(new_uid(NOW), "source"), (NumberedUids("a").uid(1), "part")]
     rows += [(uid_of_source_id("orders", f"{n}"), "source") for n in range(2000)]
     uids = [uid for uid, _ in rows]
-    with monkeypatch.context() as patch:
-        patch.setattr(migrations, "MIGRATIONS", migrations.MIGRATIONS[:19])
-        old.mkdir()
-        create_database(old, "node")
+    old.mkdir()
+    create_old_database(old, 20)
     with closing(sqlite3.connect(old / "esb.db")) as db, db:
         db.executemany(INSERT, rows)
         db.execute("INSERT INTO body (id, size, data) VALUES (1, 1, x'61')")
@@ -224,18 +218,13 @@ async def test_a_store_of_format_20_is_read_and_converted(tmp_path: Path, monkey
         assert (recent + swept, swept > 0) == (2000, True)
         assert [(await offer(store, name)).duplicate for name in ("7", "pruned", "new")] == [True, True, False]
     assert rows_of(old, "PRAGMA integrity_check") == [("ok",)]
-    schema = "SELECT name, sql FROM sqlite_schema ORDER BY 1"
-    assert rows_of(old, schema) == rows_of(new, schema)
+    assert read_schema(old / "esb.db") == read_schema(new / "esb.db")
 
 
 @pytest.mark.parametrize("version", [1, 11, 16, 19])
-def test_a_message_is_found_in_an_older_store_that_is_not_converted(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, version: int
-) -> None:
+def test_a_message_is_found_in_an_older_store_that_is_not_converted(tmp_path: Path, version: int) -> None:
     uid = uid_of_source_id("orders", "a")
-    with monkeypatch.context() as patch:
-        patch.setattr(migrations, "MIGRATIONS", migrations.MIGRATIONS[: version - 1])
-        create_database(tmp_path, "node")
+    create_old_database(tmp_path, version)
     with closing(sqlite3.connect(tmp_path / "esb.db")) as db, db:
         db.execute(INSERT, (uid, "source"))
     with open_reader(tmp_path) as reader:

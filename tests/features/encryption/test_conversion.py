@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 from support.encryption import NEW_KEY, OLD_KEY, cipher_of
+from support.old_stores import create_old_database
 from support.store_builders import accept, attempt, check_books, delivery, opened, rows_of, settle
 from support.waiting import until
 
@@ -23,7 +24,7 @@ from esb.engine.store.encryption.columns import KEY_TABLES
 from esb.engine.store.encryption.sealing import cipher_of as cipher_of_connection
 from esb.engine.store.journeys import read_journey
 from esb.engine.store.reader import open_reader
-from esb.engine.store.sqlite import migrations, open_checks
+from esb.engine.store.sqlite import migrations
 from esb.engine.store.staged import aggregates
 from esb.engine.store.staged.aggregates import AggregationCommit, AggregationGroup, GroupKey
 from esb.engine.store.store import Store
@@ -264,9 +265,7 @@ async def test_both_keys_are_needed_until_a_rotation_has_ended(tmp_path: Path) -
 async def test_a_store_of_an_earlier_release_is_migrated_and_encrypted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, version: int
 ) -> None:
-    with monkeypatch.context() as patch:
-        patch.setattr(migrations, "MIGRATIONS", migrations.MIGRATIONS[: version - 1])
-        open_checks.create_database(tmp_path, "node")
+    create_old_database(tmp_path, version)
     with closing(sqlite3.connect(tmp_path / "esb.db", isolation_level=None)) as db:
         db.executescript(_OLD_ROWS)
     async with opened(tmp_path, cipher=cipher(NEW_KEY)) as store:

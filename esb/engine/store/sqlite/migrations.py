@@ -18,7 +18,6 @@ from esb.message.cipher import NO_CIPHER, Cipher
 
 APPLICATION_ID = 0x45534231
 """The id of esb's files in SQLite's header ("ESB1")."""
-SCHEMA_FILE = Path(__file__).with_name("schema.sql")
 MOVED_ROWS = 5000
 """Rows that one statement moves into a table that is built again."""
 _NAMES_WRITER = 23
@@ -29,7 +28,7 @@ ORDER BY type <> 'table', sql IS NOT NULL, rowid"""
 
 
 def _read_sql(name: str) -> str:
-    return SCHEMA_FILE.with_name(name).read_text()
+    return Path(__file__).with_name(name).read_text()
 
 
 def _run_script(db: sqlite3.Connection, script: str) -> None:
@@ -171,7 +170,8 @@ MIGRATIONS: tuple[str | Callable[[sqlite3.Connection, Cipher], None], ...] = (
     _ADD_CONTENT,  # Earlier releases also ignore the register, and would cross the positions of sources.
     _read_sql("held_marks.sql") + _read_sql("joined.sql") + _MARK_OLDER_PARTS,
 )
-"""MIGRATIONS[0] makes version 2 of version 1, and so on: SQL, or a function on the connection."""
+"""MIGRATIONS[0] makes version 2 of version 1, and so on: SQL, or a function on the connection. Together they must
+give what schema.sql makes."""
 
 _STAND_INS = {
     "sent": "CREATE TEMP TABLE sent (delivery, route, delivered_at, body, record);",
@@ -204,13 +204,10 @@ def schema_version() -> int:
 
 def create_schema(db: sqlite3.Connection, node: str) -> None:
     """Creates an empty store of the newest version in one transaction, with an id of its own for this node."""
-    _add_functions(db, NO_CIPHER)
-    db.execute("BEGIN IMMEDIATE")
-    _run_script(db, SCHEMA_FILE.read_text())
+    db.executescript(f"BEGIN IMMEDIATE; {_read_sql('schema.sql')}")
     db.execute("INSERT INTO node (id, generation) VALUES (?, 1)", (f"{node}-{uuid4().hex[:8]}",))
     db.execute(f"PRAGMA application_id = {APPLICATION_ID}")
-    for number in range(1, schema_version()):
-        _apply(db, number, NO_CIPHER)
+    db.execute(f"PRAGMA user_version = {schema_version()}")
     db.execute("COMMIT")
 
 
