@@ -31,7 +31,7 @@ lazy from esb.engine.slots import Setup
 def esb_slots(setup: Setup) -> None:
     meter = setup.parts.add(TrafficMeter(setup.slots.counters, setup.clock))
     setup.slots.counters = meter
-    setup.store.listeners.on_counted = meter.count_made
+    setup.slots.on_counted = meter.count_made
 
 
 @hook

@@ -6,6 +6,7 @@ import os
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import partial
+from pathlib import Path
 
 from esb.config.model import Config
 from esb.config.specs.routes import RouteSpec
@@ -14,7 +15,7 @@ from esb.engine.connection_pauses import ConnectionPauses
 from esb.engine.delivery.flow_control import BY_TIME, Pause
 from esb.engine.delivery.lane import Lane
 from esb.engine.ingress.source_runner import SourceState
-from esb.engine.peers import GroupNotice, PauseStore
+from esb.engine.peers import GroupNotice, PauseStore, Peers
 from esb.engine.register.saved_positions import LEFT_BEHIND
 from esb.engine.routing.component_services import BusServices
 from esb.engine.store import crash_history, restored_copy
@@ -52,22 +53,34 @@ def _name_as_suspect(scope: str, name: str) -> int | str:
     return mark_route(name) if scope == "route" else name
 
 
+def record_hang(folder: Path, owner: str, seconds: float) -> None:
+    """Saves which target or route has blocked the process, which is about to be ended: the next start pauses it.
+    The watchdog's thread calls this while nothing else runs."""
+    with (folder / LAST_WORDS_FILE).open("w") as file:
+        file.write(f"{owner}\n{seconds:.0f}")
+        file.flush()
+        os.fsync(file.fileno())
+
+
 class Pauses:
     """Pauses and resumes the targets, routes and connections of one bus, and saves these pauses.
 
-    `lanes` and `sources` are shared with the bus, and are filled later. `store` saves a pause, and sends it to the
+    `lanes` and `sources` are shared with the bus, and are filled later. `peers` saves a pause, and sends it to the
     group where there is one.
     """
 
     def __init__(
         self,
-        config: Config,
         store: Store,
         services: BusServices,
+        peers: Peers,
         lanes: Mapping[str, Lane],
         sources: Sequence[SourceState],
+        accept_moves: Callable[[str, str], None],
     ) -> None:
-        self._config = config
+        self.peers = peers
+        self._accept_moves = accept_moves
+        self._config = services.config
         self._store = store
         self._services = services
         self._lanes = lanes
@@ -76,19 +89,7 @@ class Pauses:
         self._restored: set[tuple[str, str]] = set()
         self._started = services.clock.now()
         self.clock_problem = ""
-        self.connections = ConnectionPauses(config, store, services.clock, lanes, sources)
-        self.store: PauseStore = store.pauses
-        self.find_notice: Callable[[str, str], GroupNotice | None] = lambda scope, name: None
-        self.is_resumed_in_group: Callable[[str, str], bool] = lambda scope, name: False
-        self.accept_moves: Callable[[str, str], None] = lambda scope, name: None
-
-    def record_hang(self, owner: str, seconds: float) -> None:
-        """Saves which target or route has blocked the process, which is about to be ended: the next start pauses it.
-        The watchdog's thread calls this while nothing else runs."""
-        with (self._store.folder / LAST_WORDS_FILE).open("w") as file:
-            file.write(f"{owner}\n{seconds:.0f}")
-            file.flush()
-            os.fsync(file.fileno())
+        self.connections = ConnectionPauses(self._config, store, services.clock, lanes, sources)
 
     async def _pause_after_hang(self) -> None:
         """Pauses the target or route for which the last process was ended."""
@@ -263,7 +264,7 @@ class Pauses:
     async def pause(self, scope: str, name: str, reason: str, *, until: float | None = None, by: str = "") -> None:
         """Pauses a target, a route or a connection until `resume` or that time. Returns when the pause is on disk.
         Raises StoreError when it is in force but not saved."""
-        write = self.store.set_pause(scope, name, reason=reason, until=until, by=by)
+        write = self.peers.set_pause(scope, name, reason=reason, until=until, by=by)
         if scope == "target":
             self._lanes[name].flow.stop(Pause(reason, until, None, by))
         elif scope == "connection":
@@ -281,11 +282,11 @@ class Pauses:
         if scope == "bus":
             for held in sorted(self._restored):
                 writes.append(self._resume(*held, by=by, pause_store=self._store.pauses))
-                if (notice := self.find_notice(*held)) is not None:
+                if (notice := self.peers.active_notice(*held)) is not None:
                     self.apply_notice(notice)
         else:
             self._accept_moves_unless_paused(scope, name)
-            writes.append(self._resume(scope, name, by=by, pause_store=self.store))
+            writes.append(self._resume(scope, name, by=by, pause_store=self.peers))
         extra = {"component": f"{scope}.{name}", "event": "operator.resumed"}
         log.info("%s is resumed by %s", self._describe(scope, name), by or "an operator", extra=extra)
         await _wait_for_commit(writes, "resumed")
@@ -350,7 +351,7 @@ class Pauses:
         """
         is_known = scope == "route" or (scope == "target" and name in self._lanes)
         if is_known and not self._is_paused(scope, name) and self.find_paused_connection(scope, name) is None:
-            self.accept_moves(scope, name)
+            self._accept_moves(scope, name)
 
     def find_paused_connection(self, scope: str, name: str) -> str | None:
         """The name of a paused connection of this target, or of a source of this route."""

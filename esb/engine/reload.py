@@ -202,7 +202,7 @@ def _swap(bus: Bus, ready: NewConfig, moved: Mapping[str, str]) -> Leftovers:
     ):
         shared.clear()
         shared.update(new)  # type: ignore[arg-type]
-    bus.store.set_senders(Senders(bus.replies))
+    bus.store.events.senders = Senders(bus.replies)
     apply_pool_sizes(config, ready.services.pools)
     limit_backlogs(bus.store, config)
     bus.outbound.moved_targets = merge_moved_targets(bus, moved, config)

@@ -23,6 +23,7 @@ from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.plan_registry import PlannerChoice, PlanRegistry
 from esb.engine.running_config import RunningConfig
 from esb.engine.staged.stage_context import WrapStage
+from esb.engine.store.outbox.accounting import Entry
 from esb.engine.store.outbox.lifecycle import OnSettled
 from esb.engine.store.retention import DeleteExpired
 from esb.engine.store.store import Store
@@ -89,6 +90,8 @@ class Slots(Struct, kw_only=True):
     """Each is called in the transaction that ends a delivery with such an answer."""
     on_dead: list[OnSettled] = []
     """Each is called in the transaction that makes a dead letter of a delivery."""
+    on_counted: Callable[[Mapping[Entry, int]], None] = lambda entries: None
+    """Gets the accounting entries of each commit."""
     prune: list[DeleteExpired] = []
     """Each deletes a chunk of a feature's expired rows, in the transaction that deletes expired keys."""
 

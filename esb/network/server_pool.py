@@ -67,12 +67,12 @@ class PoolFigures(Struct, frozen=True, kw_only=True):
 class ServerPools:
     """The shared connection pools of one bus, one for each server. They outlast a reload."""
 
-    def __init__(self) -> None:
+    def __init__(self, workers: int = 1) -> None:
         self.pools: dict[Hashable, ServerPool] = {}
         self.logins: Counter[Hashable] = Counter()
         self._sizes: Mapping[str, int] = {}
         self._with_raised_concurrency: Collection[str] = ()
-        self.workers = 1
+        self.workers = workers
 
     def set_sizes(self, sizes: Mapping[str, int], *, with_raised_concurrency: Collection[str] = ()) -> None:
         """Applies the `pool_size` of each source, target and lookup, by its name, also to the pools that are open."""

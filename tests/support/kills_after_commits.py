@@ -22,7 +22,7 @@ async def deaths(
 ) -> list[tuple[Path, dict[str, bytes]]]:
     """The store after each commit as a kill would leave it, and the deliveries of the targets by then."""
     store, left = bus.bus.store, []
-    on_counted = store.listeners.on_counted
+    on_counted = store.events.on_counted
 
     def copy_store(entries: Mapping[Entry, int]) -> None:
         """The writer calls this after a commit, before it begins the next."""
@@ -32,9 +32,9 @@ async def deaths(
         save_file_numbers(place / "var")
         left.append((place, taken(bus, targets)))
 
-    store.listeners.on_counted = copy_store
+    store.events.on_counted = copy_store
     await until(lambda: sending.done() and bus.is_idle, pause=0)
-    store.listeners.on_counted = on_counted
+    store.events.on_counted = on_counted
     return left
 
 

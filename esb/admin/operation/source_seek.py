@@ -21,7 +21,7 @@ from esb.config.locations import bus_data_folder
 from esb.config.specs.components import SourceSpec
 from esb.config.with_plugins import load_config_plugins
 from esb.engine.ingress.source_runner import sources_of
-from esb.engine.routing.component_services import BusServices
+from esb.engine.routing.component_services import BusServices, StoreAccess
 from esb.engine.store.outbox import positions
 from esb.errors import EsbError, OptionError, StoreError, Unavailable, describe, with_hint
 from esb.plugin.sources import Seek
@@ -160,7 +160,7 @@ async def _open_services(control: ControlBus) -> AsyncIterator[BusServices]:
     async def read_positions(source: str) -> Mapping[str, int]:
         return await asyncio.to_thread(read_all_positions, bus_data_folder(config.data_folder), source)
 
-    async with BusServices(config, load_config_plugins(config.file), SystemClock()) as services:
-        services.position_reader = read_positions
+    store = StoreAccess(positions=read_positions)
+    async with BusServices(config, load_config_plugins(config.file), SystemClock(), store=store) as services:
         services.open_auths()
         yield services

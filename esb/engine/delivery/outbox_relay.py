@@ -1,12 +1,11 @@
 """Brings deliveries from the outbox to the lanes, through the `PrefetchWindow` of each target."""
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from itertools import groupby
 from operator import attrgetter
 
 from esb.engine.delivery.prefetch_window import PrefetchWindow
-from esb.engine.store.outbox.handed_over import KEY_PENDING
-from esb.engine.store.records import NewMessage, Stored, StoredDelivery, has_unplanned
+from esb.engine.store.records import NewMessage, Stored, StoredDelivery
 
 _target_of = attrgetter("target")
 
@@ -14,12 +13,8 @@ _target_of = attrgetter("target")
 class OutboxRelay:
     """Passes committed rows to the window of their target."""
 
-    def __init__(self, windows: dict[str, PrefetchWindow]) -> None:
-        self.windows = windows
-        self.on_staged: Callable[[NewMessage], None] = lambda message: None
-        """Called for a message that waits at a stage for the rest of its planning."""
-        self.on_key_request: Callable[[], None] = lambda: None
-        """Called for a message that waits for another node's decision on its idempotency key."""
+    def __init__(self) -> None:
+        self.windows: dict[str, PrefetchWindow] = {}
 
     def enqueue(self, rows: Sequence[StoredDelivery]) -> None:
         """Puts the deliveries of one commit into the in-memory buffers (windows) of their targets, in order. A delivery
@@ -57,10 +52,7 @@ class OutboxRelay:
             window.replace_part(row)
 
     def on_stored(self, message: NewMessage, stored: Stored) -> None:
-        """Passes the deliveries of a committed message to their lanes.
-
-        A message whose planning is not finished goes to `on_key_request` or `on_staged`.
-        """
+        """Passes the deliveries of a committed message to their lanes."""
         rows = stored.deliveries
         if len(rows) > 1:
             self.enqueue(rows)
@@ -68,7 +60,3 @@ class OutboxRelay:
             window = self.windows.get(rows[0].target)
             if window is not None:
                 window.enqueue(rows)
-        if message.stage == KEY_PENDING:
-            self.on_key_request()
-        elif (message.stage or message.made_messages) and has_unplanned((message,)) and not stored.duplicate:
-            self.on_staged(message)

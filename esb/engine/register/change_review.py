@@ -196,7 +196,7 @@ class ChangeReview:
         A route whose rename was declared late with `was` is left out, because its resume may be older.
         """
         with_late_was = {naming.displaced_by for naming in register.routes.values()}
-        return {name for name in config.routes if self._pauses.is_resumed_in_group("route", name)} - with_late_was
+        return {name for name in config.routes if self._pauses.peers.is_resumed("route", name)} - with_late_was
 
     async def end_unused_pauses(self, register: Register, config: Config) -> None:
         """Deletes the saved pauses of routes that no longer run, for example after a rename.

@@ -157,8 +157,8 @@ class Subscriptions:
     broker.
     """
 
-    def __init__(self, store: Store) -> None:
-        self.remote_topics: RemoteTopics | None = None
+    def __init__(self, store: Store, remote_topics: RemoteTopics | None) -> None:
+        self.remote_topics = remote_topics
         self._remote: dict[str, tuple[str, str]] = {}
         self._store = store
         self._readers: set[SubscriptionReader] = set()
@@ -167,7 +167,6 @@ class Subscriptions:
         self._first_event: int | None = None
         self._sources: dict[str, tuple[str, str]] = {}
         self.sources: frozenset[str] = frozenset()
-        store.listeners.on_published = self.wake
 
     def wake(self) -> None:
         """Wakes the readers: there are new events, or a subscription was set back."""

@@ -18,7 +18,6 @@ from esb.engine.store.hold_terms import read_held_routes
 from esb.engine.store.outbox import engine_queries
 from esb.engine.store.outbox.accounting import HOUR_S, hour_of
 from esb.engine.store.outbox.idempotency.source_ids import SOURCE_ID_LIFETIME_S
-from esb.engine.store.outbox.record_keys import RecordKeys
 from esb.engine.store.outbox.transaction import RunTransaction, Transaction
 from esb.engine.store.outbox.value_indexing import IndexPruning
 from esb.engine.store.reader import Readers
@@ -143,13 +142,10 @@ class StoreMaintenance:
         self._readers = readers
         self._bodies = bodies
         self._disk = disk
-        self.read_records: Callable[[], RecordKeys] | None = None
-        """Gives the records of the running configuration. Without a bus, pruning leaves the index as it is."""
         self._index: IndexPruning | None = None
         self._run_outside = writer.run_outside_transaction
         self._waiting_parents = WaitingParents()
         self._hourly_at = -inf
-        self.deletions: Sequence[retention.DeleteExpired] = ()
         self._id_deletion: AsyncIterator[None] | None = None
         self._last_rows = (0, 0, 0)
         self._space_limit = SpaceLimit(readers, self._write, self._waiting_parents)
@@ -252,12 +248,13 @@ class StoreMaintenance:
         times = await self._update_times(retains)
         # Each statement respects the holds too, but would read all messages of such a route to find none.
         keeps = {route: keep for route, keep in times.items() if route not in holds.values()}
-        if self.read_records:
-            self._index = IndexPruning(self.read_records(), {route: now - keep.body for route, keep in keeps.items()})
+        events = self._writer.events
+        if events.read_records:
+            self._index = IndexPruning(events.read_records(), {route: now - keep.body for route, keep in keeps.items()})
         pruned = Pruned()
         for route in await self._readers.read(retention.routes_to_prune, keeps, now):
             pruned += await self._prune_route(route, keeps[route], now, until)
-        await self._repeat(partial(retention.delete_expired, others=self.deletions), until)
+        await self._repeat(partial(retention.delete_expired, others=events.prune), until)
         if abs(now - self._hourly_at) >= RARE_INTERVAL_S:
             self._hourly_at = now
             if self._id_deletion is None:

@@ -88,11 +88,10 @@ async def open_store(
         space.prepare()
         backlog = Backlog(limits or BacklogLimits())
         backlog.reset(start.waiting)
-        writer = Writer(connection, clock, space, start.node)
         bodies = BodyFiles(folder / "bodies", connection.numbers.next_body, durable=durable, cipher=cipher)
         bodies.delete_unreferenced(files)
-        parts = StoreParts(folder, clock, writer, readers, backlog, space, connection.numbers, bodies, cipher, journal)
-        store = Store(parts, start)
+        store = Store(StoreParts(folder, clock, connection, readers, backlog, space, bodies, cipher, journal), start)
+        writer = store.writer
         stack.push_async_callback(_close_writer, writer, store, _start_writer(writer))
         if start.check_later:
             stack.push_async_callback(

@@ -13,29 +13,28 @@ from msgspec.structs import replace
 from esb.clock import Clock
 from esb.engine.store.backlog import Backlog
 from esb.engine.store.body_rows import BodyRows, has_large_bodies
+from esb.engine.store.events import StoreEvents
 from esb.engine.store.maintenance import StoreMaintenance
 from esb.engine.store.outbox import engine_queries, positions
-from esb.engine.store.outbox.accounting import Entry
-from esb.engine.store.outbox.lifecycle import OnSettled
-from esb.engine.store.outbox.rows import PendingWrite, RowNumbers, prepare_acceptance
+from esb.engine.store.outbox.handed_over import KEY_PENDING
+from esb.engine.store.outbox.rows import PendingWrite, prepare_acceptance
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.pause_table import SavedPauses
 from esb.engine.store.reader import Readers
 from esb.engine.store.records import (
     Acceptance,
-    NewMessage,
     SenderStatus,
     Settlement,
     SettlementResult,
     Stored,
     StoredDelivery,
+    has_unplanned,
 )
-from esb.engine.store.retention import DeleteExpired
 from esb.engine.store.sqlite import cursor_table
 from esb.engine.store.sqlite.body_files import BodyFiles
+from esb.engine.store.sqlite.connection import WritingConnection
 from esb.engine.store.sqlite.disk_reserve import DiskReserve
 from esb.engine.store.sqlite.inflight_journal import InflightJournal
-from esb.engine.store.staged.replies import Senders
 from esb.engine.store.staged.staged_messages import StagedMessages
 from esb.engine.store.startup import Crashes, StartReport
 from esb.engine.store.unsaved_messages import UnsavedMessages
@@ -86,37 +85,13 @@ class StoreParts(Struct, frozen=True):
 
     folder: Path
     clock: Clock
-    writer: Writer
+    connection: WritingConnection
     readers: Readers
     backlog: Backlog
     space: DiskReserve
-    numbers: RowNumbers
     bodies: BodyFiles
     cipher: Cipher
     inflight: InflightJournal
-
-
-class Listeners(Struct, eq=False):
-    """The functions that a store calls when a commit is on disk."""
-
-    on_stored: Callable[[NewMessage, Stored], None] = lambda message, stored: None
-    """Gets each acceptance in order: before its sender gets the result, and also when that no longer waits."""
-    on_delayed: Callable[[str], None] = lambda target: None
-    """Gets the target of new deliveries that are not due yet."""
-    on_divided: Callable[[str, int], None] = lambda target, row: None
-    """The waiting delivery of a part of many rows was divided."""
-    on_answer: Callable[[int], None] = lambda message: None
-    """Gets the row of a message whose request a route has answered."""
-    on_reply: Callable[[str, bytes], None] = lambda uid, answer: None
-    """Gets each reply for a sender."""
-    on_published: Callable[[], None] = lambda: None
-    """Is called for new events of topics."""
-    on_responses: Callable[[], None] = lambda: None
-    """Is called for responses of targets that have become messages."""
-    on_turns: Callable[[Collection[str]], None] = lambda stages: None
-    """Gets the stages of messages whose turn has come."""
-    on_counted: Callable[[Mapping[Entry, int]], None] = lambda entries: None
-    """Gets the accounting entries of each commit."""
 
 
 class Store:
@@ -147,57 +122,62 @@ class Store:
         self.erased_deliveries: set[int] = set()
         """The rows of deliveries that must not be sent, although a lane may have read them."""
         self._parts = parts
-        self.writer = parts.writer
-        self.kept = parts.writer.kept
+        self.writer = Writer(
+            parts.connection,
+            parts.clock,
+            parts.space,
+            start.node,
+            on_commit=self._apply_commit,
+            on_stored=self._notify_stored,
+            on_reopen=parts.backlog.reset,
+        )
+        self.kept = self.writer.kept
         """The planning work that stored messages need again."""
         self.readers = parts.readers
-        self.numbers = parts.numbers
-        self.unsaved = UnsavedMessages(parts.numbers, parts.writer.enqueue_settlements)
+        self.numbers = parts.connection.numbers
+        self.unsaved = UnsavedMessages(self.numbers, self.writer.enqueue_settlements)
         """Messages that are sent before they are stored."""
         self.backlog = parts.backlog
         """The counts and limits of waiting deliveries."""
         self.body_rows = BodyRows(parts.bodies, parts.readers, parts.backlog)
         """The bodies of new and of stored rows, small or large."""
         self.staged = StagedMessages(
-            parts.writer, parts.readers, parts.bodies, self.body_rows, parts.numbers, parts.clock
+            self.writer, parts.readers, parts.bodies, self.body_rows, self.numbers, parts.clock
         )
         """Messages whose planning goes on after their commit."""
-        self.sources = SourceState(parts.writer, parts.readers)
+        self.sources = SourceState(self.writer, parts.readers)
         """The checkpoints and positions of sources."""
-        self.pauses = SavedPauses(parts.writer)
+        self.pauses = SavedPauses(self.writer)
         """Pauses that outlive a restart."""
         self.crashes = Crashes(start, parts.clock, self.write)
         """The items that were in progress when the process died."""
         self.maintenance = StoreMaintenance(
-            parts.folder, parts.clock, parts.writer, parts.readers, parts.bodies, parts.space
+            parts.folder, parts.clock, self.writer, parts.readers, parts.bodies, parts.space
         )
         """Pruning, and the size of the files."""
-        self.listeners = Listeners()
-        self.writer.on_commit = self._apply_commit
-        self.writer.on_stored = self._notify_stored
-        self.writer.on_reopen = self.backlog.reset
 
     def _apply_commit(self, transaction: Transaction) -> None:
-        """Updates the counts in memory and calls the listeners after a transaction is on disk."""
+        """Updates the counts in memory and calls the events after a transaction is on disk."""
+        events = self.writer.events
         self.commit_count += 1
         for target, (rows, size) in transaction.entries.waiting.items():
             self.backlog.add(target, rows, size)
-        self.listeners.on_counted(transaction.entries.sums)
+        events.on_counted(transaction.entries.sums)
         for target, row, count in transaction.divided:
             self._divided.add((row, count))
-            self.listeners.on_divided(target, row)
+            events.on_divided(target, row)
         for target in transaction.delayed_targets:
-            self.listeners.on_delayed(target)
+            events.on_delayed(target)
         for message in transaction.answered_messages:
-            self.listeners.on_answer(message)
+            events.on_answer(message)
         for uid, answer in transaction.sender_replies:
-            self.listeners.on_reply(uid, answer)
+            events.on_reply(uid, answer)
         if transaction.has_new_events:
-            self.listeners.on_published()
+            events.on_published()
         if transaction.has_new_responses:
-            self.listeners.on_responses()
+            events.on_responses()
         if transaction.begun_stages:
-            self.listeners.on_turns(transaction.begun_stages)
+            events.on_turns(transaction.begun_stages)
         self.inflight.save_row_numbers(*transaction.last_rows)
         if transaction.erased_deliveries:
             self.erased_deliveries.update(transaction.erased_deliveries)
@@ -217,21 +197,26 @@ class Store:
         return (delivery.row, len(delivery.numbers)) in self._divided
 
     def _notify_stored(self, pending_write: PendingWrite) -> None:
-        if pending_write.acceptance is not None and isinstance(pending_write.outcome, Stored):
-            self.unsaved.adopt(pending_write.outcome.deliveries)
-            self.listeners.on_stored(pending_write.acceptance.message, pending_write.outcome)
+        stored = pending_write.outcome
+        if pending_write.acceptance is None or not isinstance(stored, Stored):
+            return
+        events = self.writer.events
+        message = pending_write.acceptance.message
+        self.unsaved.adopt(stored.deliveries)
+        events.on_stored(message, stored)
+        if message.stage == KEY_PENDING:
+            events.on_key_request()
+        elif (message.stage or message.made_messages) and has_unplanned((message,)) and not stored.duplicate:
+            events.on_staged(message)
 
-    def set_slots(
-        self, on_settled: Sequence[OnSettled], on_dead: Sequence[OnSettled], prune: Sequence[DeleteExpired]
-    ) -> None:
-        """Registers the functions that features add to the commit of an outcome, and to pruning."""
-        self.writer.on_settled = on_settled
-        self.writer.on_dead = on_dead
-        self.maintenance.deletions = prune
+    @property
+    def events(self) -> StoreEvents:
+        """The functions of the bus that runs this store."""
+        return self.writer.events
 
-    def set_senders(self, senders: Senders) -> None:
-        """Sets for which senders replies are stored from now on."""
-        self.writer.senders = senders
+    @events.setter
+    def events(self, events: StoreEvents) -> None:
+        self.writer.events = events
 
     @property
     def refusal(self) -> StoreError | None:

@@ -178,10 +178,10 @@ def join_workers(setup: Setup, cluster: Cluster, context: ClusterContext) -> Clu
     ownership = setup.parts.add(Ownership(config, group.count, owners))
     has_broker = config.bus.broker != "embedded"
     stores = AllWorkers(store, group)
-    services.checkpoint_reader = stores.checkpoint
-    services.checkpoint_writer = stores.save_checkpoint
-    services.position_reader = stores.positions
-    services.status_reader = stores.sender_status
+    services.store.checkpoint = stores.checkpoint
+    services.store.save_checkpoint = stores.save_checkpoint
+    services.store.positions = stores.positions
+    services.store.sender_status = stores.sender_status
     repeats = RepeatFinder(group, ownership, store)
     cluster = replace(
         cluster,

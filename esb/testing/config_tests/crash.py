@@ -51,7 +51,9 @@ class SimulatedCrash:
             for double in self._harness.targets.values():
                 double.on_delivered = self._crash_after_delivery
         else:
-            self._harness.bus.store.listeners.on_stored = self._crash_on_commit
+            events = self._harness.bus.store.events
+            events.on_stored = self._crash_on_commit
+            events.on_staged = lambda message: None
 
     def _crash_on_commit(self, message: NewMessage, stored: Stored) -> None:
         """Crashes when the message is on disk, before any delivery starts."""

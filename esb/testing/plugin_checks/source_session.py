@@ -11,7 +11,7 @@ from msgspec import Struct
 
 from esb.config.lint.fields.given_fields import fields_of_source
 from esb.config.model import Config
-from esb.engine.routing.component_services import BusServices, Health
+from esb.engine.routing.component_services import BusServices, Health, StoreAccess
 from esb.errors import Busy, EsbError, MessageError, describe
 from esb.plugin.component import ANY_FIELD, Component
 from esb.plugin.samples import SourcePeer, Verdict
@@ -269,10 +269,12 @@ async def open_session(
         if wrong_login:
             trial.spoil_login(folder)
         given: tuple[Any, ...] = (None, {}) if peer is None else (peer.options, peer.sections)
-        services = trial.configure(folder, *given, checkpoint=session.accept.checkpoint)  # type: ignore[misc]
+        saved = session.accept
+        store = StoreAccess(
+            checkpoint=saved.checkpoint, save_checkpoint=saved.save_checkpoint, positions=saved.positions
+        )
+        services = trial.configure(folder, *given, store=store)  # type: ignore[misc]
         services.subscriptions = _refuse_subscription
-        services.checkpoint_writer = session.accept.save_checkpoint
-        services.position_reader = session.accept.positions
         with nullcontext() if trial.request.connect and not peer else refuse_connections(loopback=bool(peer)):
             async with trial.running(services, session.run(services)):
                 try:

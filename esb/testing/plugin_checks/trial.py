@@ -3,14 +3,14 @@
 import asyncio
 import gc
 import tempfile
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping
+from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any, Final
 
 from esb.config.model import Config
 from esb.config.specs.components import ComponentSpec
-from esb.engine.routing.component_services import BusServices
+from esb.engine.routing.component_services import BusServices, StoreAccess
 from esb.errors import ConfigError, EsbError, describe, failing_line
 from esb.plugin.blocking_adapter import open_component
 from esb.plugin.component import Component
@@ -75,7 +75,7 @@ class ComponentTrial:
         folder: Path,
         options: Mapping[str, Any] | None = None,
         sections: Mapping[str, Any] = {},
-        checkpoint: Callable[[str, str], Awaitable[bytes | None]] | None = None,
+        store: StoreAccess | None = None,
     ) -> BusServices:
         """Loads the component's example configuration, with the `options` that lead to its simulated peer, and returns
         the services for it.
@@ -86,7 +86,7 @@ class ComponentTrial:
             config = example.load(folder, self.registry, own_secrets=is_real)
         except ConfigError as error:
             raise Stuck(describe(error), "the options of its sample are accepted") from error
-        services = BusServices(config, self.registry, SkippingClock(), checkpoint=checkpoint)
+        services = BusServices(config, self.registry, SkippingClock(), store=store)
         services.open_auths()
         return services
 

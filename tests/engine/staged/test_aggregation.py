@@ -236,14 +236,14 @@ async def test_open_groups_are_listed_with_their_start() -> None:
 
 async def test_a_message_whose_body_is_gone_holds_up_no_other_r4(caplog: pytest.LogCaptureFixture) -> None:
     async with open_harness(config_text(ORDERS)) as bus:
-        store, stored = bus.bus.store, bus.bus.store.listeners.on_stored
+        store, stored = bus.bus.store, bus.bus.store.events.on_stored
 
         def lost(message: NewMessage, outcome: Stored) -> None:
             if message.body.file is not None:
                 (store.bodies.folder / message.body.file).unlink()
             stored(message, outcome)
 
-        store.listeners.on_stored = lost
+        store.events.on_stored = lost
         await asyncio.gather(
             bus.send("r", json.dumps({"order": "a", "lines": 1, "pad": "x" * 100_000})),
             bus.send("r", '{"order": "b", "lines": 1}'),

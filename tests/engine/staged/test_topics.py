@@ -149,7 +149,7 @@ async def test_a_subscriber_that_missed_a_notification_finds_the_event_by_pollin
     """So it is where the store had to be opened anew in the middle of a commit."""
     async with open_harness(BEGIN + ORDERS + BILLING) as bus:
         await bus.settled()
-        bus.bus.store.listeners.on_published = lambda: None
+        bus.bus.store.events.on_published = lambda: None
         await bus.send("orders", "one")
         await bus.settled()
         assert bus.targets["bank"].bodies == []

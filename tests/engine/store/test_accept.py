@@ -166,7 +166,7 @@ async def test_the_message_of_a_cancelled_caller_is_stored_and_goes_on(tmp_path:
     async with opened(tmp_path) as store:
         uid = message("erp").uid
         heard: list[str] = []
-        store.listeners.on_stored = lambda new, stored: heard.append(stored.uid)
+        store.events.on_stored = lambda new, stored: heard.append(stored.uid)
         task = asyncio.ensure_future(accept(store, "erp", uid=uid))
         await asyncio.sleep(0)
         task.cancel()

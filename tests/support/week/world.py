@@ -202,8 +202,8 @@ class World:
 
         A bus in this process cannot be killed. So it runs on, and then all is put back as it was at that moment: the
         database of the commit before, and the other files and the systems as they had become since."""
-        listeners, written, sent = self.harness.bus.store.listeners, len(self.system.writes()), len(self.sent)
-        on_counted, databases, moments = listeners.on_counted, [self._read_files(_is_store)], []
+        events, written, sent = self.harness.bus.store.events, len(self.system.writes()), len(self.sent)
+        on_counted, databases, moments = events.on_counted, [self._read_files(_is_store)], []
 
         def note_commit(entries: Any) -> None:
             if len(databases) <= commits:
@@ -212,7 +212,7 @@ class World:
                 moments.append((self._read_files(lambda file: not _is_store(file)), [*self.system.memory]))
             on_counted(entries)
 
-        listeners.on_counted = note_commit
+        events.on_counted = note_commit
         yield
         await self.harness.settled()
         files, memory = moments[0] if moments else (self._read_files(lambda file: not _is_store(file)), None)

@@ -12,14 +12,13 @@ from esb.engine.store.body_rows import BodyRows, has_large_bodies
 from esb.engine.store.outbox import transitions
 from esb.engine.store.outbox.facts import IS_TO_RECIPIENT, STEP_OF_REQUEST, Stage
 from esb.engine.store.outbox.newer_values import NewerValues
-from esb.engine.store.outbox.rows import HELD_STATES, PendingWrite, RowNumbers, pack, unpack_values
+from esb.engine.store.outbox.rows import HELD_STATES, RowNumbers, pack, unpack_values
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.reader import Readers
 from esb.engine.store.records import NewMessage, PartKey, StoredDelivery
 from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES, BodyFiles
 from esb.engine.store.staged import (
     aggregates,
-    event_ages,
     faulty_files,
     part_keys,
     returned_files,
@@ -70,10 +69,12 @@ class StagedMessages:
     _body_rows: BodyRows
     _numbers: RowNumbers
     _clock: Clock
-    new_guard: Callable[[], NewerValues] | None = None
-    """Makes a guard for the running configuration. The bus sets it."""
     _guards: dict[tuple[bool, int], tuple[NewerValues, bool]] = field(default_factory=dict)
     _all_returned_at: int | None = None
+
+    @property
+    def _new_guard(self) -> Callable[[], NewerValues] | None:
+        return self._writer.events.new_guard
 
     async def open_messages(self, limit: int, after: int = 0) -> list[OpenMessage]:
         """Messages whose planning is not finished, in order."""
@@ -159,7 +160,7 @@ class StagedMessages:
         """Marks a file of returned rows so that its rows get the age of the bad rows that they correct, and are checked
         for newer values like a release. Returns the marked message.
         """
-        if self.new_guard is None or not self.new_guard().targets:
+        if self._new_guard is None or not self._new_guard().targets:
             return file
         trace = unpack_values(file.trace)
         originals = trace.get(ORIGINALS_KEY) or await self._readers.read(returned_files.find_originals, file, head)
@@ -169,30 +170,23 @@ class StagedMessages:
 
     def list_guarded(self) -> Sequence[str]:
         """The targets at which a corrected row is held back if it would overwrite a newer value."""
-        return self.new_guard().exact_targets if self.new_guard else ()
+        return self._new_guard().exact_targets if self._new_guard else ()
 
     async def find_repeated(self, chunk: StageProgress, keys: Sequence[PartKey | None]) -> dict[str, int]:
         """Maps each part of a chunk whose idempotency key belongs to a failed part to the row of that part, for
         `StageProgress.corrected`. The result is empty unless a target overwrites, because only then do ages matter.
         """
-        if not chunk.has_part_keys or self.new_guard is None or not self.new_guard().targets:
+        if not chunk.has_part_keys or self._new_guard is None or not self._new_guard().targets:
             return {}
         return await self._readers.read(part_keys.find_repeated, chunk, keys, self._clock.now())
 
     async def has_later(self, message: int, targets: Collection[str]) -> bool:
         """Whether one of these targets overwrites records, and has data that is newer than the message in this row."""
-        if self.new_guard is None:
+        if self._new_guard is None:
             return False
-        guard = self.new_guard()
+        guard = self._new_guard()
         guard.targets = [name for name in guard.targets if name in targets]
         return bool(guard.targets) and await self._readers.read(guard.has_later, message)
-
-    def guard_accepted(self, transaction: Transaction, pending_writes: Sequence[PendingWrite]) -> None:
-        """Holds back the outdated deliveries of subscribers' messages and late messages, among those that were just
-        accepted.
-        """
-        if self.new_guard is not None:
-            event_ages.guard_accepted(transaction, pending_writes, self.new_guard)
 
     async def _mark_repeated(self, chunk: StageProgress) -> StageProgress:
         """Keeps resent or corrected parts of a split from overwriting newer data at their targets.
@@ -239,11 +233,11 @@ class StagedMessages:
         since it may have revived a newer value.
         """
         released = [(source, row) for row, source in sources if RELEASED_KEY in source]
-        if not released or self.new_guard is None:
+        if not released or self._new_guard is None:
             return None
         is_attended, number = max((UNATTENDED_KEY not in source, source[RELEASED_KEY]) for source, _ in released)
         if (found := self._guards.get((is_attended, number))) is None:
-            guard = self.new_guard()
+            guard = self._new_guard()
             guard.targets = guard.targets if is_attended else guard.exact_targets
             found = guard, await self._readers.read(guard.has_later, min(row for _, row in released))
             self._guards = {(is_attended, number): found}

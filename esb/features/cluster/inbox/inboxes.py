@@ -52,7 +52,7 @@ class Inboxes:
         """The inbox of each route that needs a home now."""
         self._node.on_config.append(self.apply_config)
         bus.slots.spread = partial(self._wrap, bus.slots.spread)
-        bus.services.status_reader = partial(self._find_status, bus.services.status_reader)
+        bus.services.store.sender_status = partial(self._find_status, bus.services.store.sender_status)
         self._node.membership.message_handlers["sender status"] = self._on_status_question
         self._node.membership.message_handlers["inbox counts"] = self._on_count_question
 

@@ -55,6 +55,6 @@ async def test_the_pause_of_a_restore_is_lifted_only_by_an_operator_who_knows_of
         harness.bus.pauses.apply_notice(notice(harness, False, "ann"))
         harness.bus.pauses.apply_notice(notice(harness, True, "ann", "maintenance"))
         assert reason(harness) == "restored"
-        harness.bus.pauses.find_notice = lambda scope, name: notice(harness, True, "ann", "maintenance")
+        harness.bus.pauses.peers.active_notice = lambda scope, name: notice(harness, True, "ann", "maintenance")
         await harness.bus.pauses.resume("bus", "")
         assert reason(harness) == "maintenance", "the group's pause holds from now on"
