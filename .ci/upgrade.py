@@ -33,8 +33,8 @@ def write_format_2(text: str) -> str:
     return re.sub(r"(?m)^esb = 1\b", "esb = 2", text)
 
 
-def remove_strict_false(text: str) -> str:
-    return re.sub(r"(?m)^((?:\w+\.)*strict = false\b)", r"# \1", text)
+def remove_strict(text: str) -> str:
+    return re.sub(r"(?m)^((?:\w+\.)*strict = (?:true|false)\b)", r"# \1", text)
 
 
 def waive_doubts(text: str) -> str:
@@ -46,7 +46,7 @@ def waive_doubts(text: str) -> str:
 
 
 def upgrade_text(text: str) -> str:
-    return remove_strict_false(write_format_2(text))
+    return remove_strict(write_format_2(text))
 
 
 def waive_findings(text: str, problems: Iterable[Mapping[str, str]]) -> str:

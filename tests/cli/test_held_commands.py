@@ -39,7 +39,6 @@ do = [{ read = "json" }, { set = { "body.total" = "body.total * 2" } }, { check 
 to = ["strict"]
 [route.doubted]
 from = { memory = "held-doubted" }
-strict = true
 do = [{ read = "json" }, { set = { "body.at" = "timestamp(body.at)" } }, { write = "json" }]
 to = ["strict"]
 [route.named]

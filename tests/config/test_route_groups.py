@@ -1,9 +1,12 @@
 """An order behind a copy, a request or an event takes nothing from the routes that worked without it (R27)."""
 
+from pathlib import Path
+
 import pytest
-from support.small_configs import group_routes, lint_messages, loaded
+from support.small_configs import group_routes, lint_messages, loaded, registry
 
 from esb.config.earlier_groups import earlier_worker_groups
+from esb.config.loader import load
 from esb.config.route_groups import find_home_groups
 
 HEAD = """esb = 2
@@ -25,8 +28,9 @@ def route(name: str, to: str, step: str = "", source: str = "") -> str:
 
 
 @pytest.mark.parametrize("bus", ["", HOMES])
-def test_a_group_keeps_its_name_and_so_its_worker_when_others_join(bus: str) -> None:
-    config = loaded(HEAD + STRICT + bus + route("orders", "erp", TAP) + route("notes", "log", TAP))
+def test_a_group_keeps_its_name_and_so_its_worker_when_others_join(bus: str, tmp_path: Path) -> None:
+    text = HEAD + STRICT + bus + route("orders", "erp", TAP) + route("notes", "log", TAP)
+    config = load(tmp_path / "routes.toml", registry(), text_overrides={"routes.toml": text}, snapshot_folder=tmp_path)
     assert earlier_worker_groups(config, has_mark=False) == earlier_worker_groups(config, has_mark=True)
     assert group_routes(config) == {"orders": "target erp", "notes": "target erp"}
 

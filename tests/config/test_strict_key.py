@@ -1,4 +1,4 @@
-"""The key `strict` of 1.0 has no effect, and only a stored configuration may switch it off."""
+"""The key `strict` of 1.0 is refused, but a stored configuration may have it."""
 
 from pathlib import Path
 
@@ -32,15 +32,11 @@ def write(folder: Path, section: str, value: str) -> Path:
     return write_config(folder, CONFIG.replace(f"# {section}", f"strict = {value}"), {})
 
 
-def test_true_is_accepted_without_a_word(section: str, tmp_path: Path) -> None:
-    _, problems = load_with_problems(write(tmp_path, section, "true"), load_plugins(), {})
-    assert problems == []
-
-
-def test_false_is_one_error_that_points_to_the_changelog(section: str, tmp_path: Path) -> None:
-    _, [problem] = load_with_problems(write(tmp_path, section, "false"), load_plugins(), {})
-    assert (problem.code, problem.line) == ("E113", CONFIG.splitlines().index(f"# {section}") + 1)
-    assert "CHANGELOG.md" in problem.hint
+@pytest.mark.parametrize("value", ["true", "false"])
+def test_either_value_is_one_error_that_names_the_step(section: str, value: str, tmp_path: Path) -> None:
+    _, [problem] = load_with_problems(write(tmp_path, section, value), load_plugins(), {})
+    assert (problem.code, problem.line) == ("E110", CONFIG.splitlines().index(f"# {section}") + 1)
+    assert problem.hint.startswith("remove the line")
 
 
 @pytest.mark.parametrize("value", ["true", "false"])

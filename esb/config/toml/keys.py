@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from esb.config.sections.files.former_keys import FORM_KEYS, find_present_key
+from esb.config.sections.files.former_keys import FORM_KEYS, STRICT_HINT, STRICT_KEY, find_present_key
 from esb.config.specs.bus import BusSettings, Listener
 from esb.config.specs.components import Place
 from esb.config.specs.routes import Defaults
@@ -228,6 +228,8 @@ def _suggest_other_section(place: Place, key: str) -> str:
         )
     if not place or len(place) != (1 if place[0] in MAIN_FILE_ONLY else 2):
         return ""
+    if place[0] in ("defaults", "route") and key == STRICT_KEY:
+        return STRICT_HINT
     if place[0] == "template" and key in FORM_KEYS:
         return (
             f'move it to a [lookup.NAME] with templates = ["{place[1]}"], where an editor adds a row for each new '

@@ -294,16 +294,3 @@ async def test_a_codec_and_a_step_make_a_notice_at_their_own_line(
         await bus.settled()
         assert [(problem.code, problem.place) for _, problem in bus.bus.notices.list_open()] == [("W481", place)]
         assert len((await status_of(bus))["problems"]) == 1
-
-
-@pytest.mark.parametrize(("given", "count"), [(True, 0), ("unless strict", 1)])
-async def test_information_of_a_plugin_is_no_doubt(given: Any, count: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    def apply(self: Guesses, message: Message) -> Sequence[Message]:
-        note_guess("a unit is missing", "write unit", is_information=given)
-        return [message]
-
-    monkeypatch.setattr(Guesses, "apply", apply)
-    async with running() as bus:
-        await bus.send("orders", USUAL)
-        status = await status_of(bus)
-        assert (len(status["problems"]), status["information"]) == (count, [])

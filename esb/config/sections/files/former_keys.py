@@ -19,7 +19,8 @@ MERGED_CODES: Final = {"W610": "W615", "W842": "W615", "W910": "W615"}
 FORM_KEYS: Final = ("editors", "approvers")
 """The keys that gave a template a form on the web page."""
 STRICT_KEY: Final = "strict"
-"""A key of `[defaults]` and of routes that has no effect. Every new project of 1.0 has it."""
+"""A former key of `[defaults]` and of routes. A stored configuration keeps it, because `earlier_groups.py` reads it."""
+STRICT_HINT: Final = "remove the line: esb always holds a message whose result is probably wrong"
 
 
 def rename_former_keys(values: dict[str, Any]) -> None:
@@ -49,16 +50,6 @@ def find_present_key(place: Sequence[str | int]) -> str:
         if all(wanted in (ANY_NAME, name) for wanted, name in zip(pattern, place, strict=True)):
             return present
     return ""
-
-
-def find_lenient_places(values: Mapping[str, Any]) -> Iterator[tuple[str, ...]]:
-    """Yields each place at which `strict` is not true. Only a stored configuration may have one."""
-    paths: list[tuple[str, ...]] = [("defaults",)]
-    for kind, inner in (("route", ()), ("template", ("route",))):
-        paths += [(kind, name, *inner) for sections in _find_tables(values, (kind,)) for name in sections]
-    for path in paths:
-        if any(section.get(STRICT_KEY, True) is not True for section in _find_tables(values, path)):
-            yield (*path, STRICT_KEY)
 
 
 def _find_tables(value: Any, path: Sequence[str]) -> Iterator[dict[str, Any]]:
