@@ -307,11 +307,10 @@ async def impact_on(
     before: PlannedConfig,
     after: PlannedConfig,
     changed: frozenset[str],
-    files: Collection[str] = (),
 ) -> Impact:
     """Compares the last messages of these stores, which are only read. Messages of unchanged routes count as the same.
     Raises ConfigError and StoreError."""
-    impact, _ = await compare_stores(stores, last, before, after, changed, files)
+    impact, _ = await compare_stores(stores, last, before, after, changed, files=())
     return impact
 
 

@@ -25,8 +25,6 @@ TEXT_PREFIX: Final = len(TEXT_MARK) + 8
 GROUP_END: Final = "."
 """Stands between the index of a group and that of its member. Base64 has no such character."""
 NONCE_BYTES: Final = 12
-OVERHEAD_BYTES: Final = BYTES_PREFIX + NONCE_BYTES + 16
-"""`seal` makes a value longer by this."""
 
 
 class _Nonces:

@@ -7,7 +7,7 @@ import pytest
 
 from esb.errors import StoreCorrupt
 from esb.keys import parse_keys
-from esb.message.cipher import NO_CIPHER, OVERHEAD_BYTES, KeyedCipher
+from esb.message.cipher import BYTES_PREFIX, NO_CIPHER, NONCE_BYTES, KeyedCipher
 
 OLD, NEW = "o" * 32, "n" * 32
 
@@ -21,7 +21,7 @@ def test_a_sealed_value_is_not_readable_and_differs_each_time():
     first, second = own.seal(b"Jane Roe"), own.seal(b"Jane Roe")
     assert first != second
     assert b"Jane" not in first
-    assert len(first) == 8 + OVERHEAD_BYTES
+    assert len(first) == BYTES_PREFIX + NONCE_BYTES + 8 + 16
     assert own.open(first) == own.open(second) == b"Jane Roe"
     assert own.seal_text("Jäne\0") != own.seal_text("Jäne\0")
     assert own.open_text(own.seal_text("Jäne\0")) == "Jäne\0"

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from msgspec.structs import replace
 
 from esb.admin.repair.comparison import DeliveryDifference
-from esb.admin.repair.families import RESPONSE_KEYS, Family, FamilyMember, Sent
+from esb.admin.repair.families import RESPONSE_KEYS, FamilyMember, Sent
 from esb.admin.repair.pairing import Start, Wanted
 from esb.config.model import Config
 from esb.engine.store.outbox.reentry import Add, PlanAgain, ReplacementContent, Replay, Update, Withdraw
@@ -19,7 +19,7 @@ from esb.message.delivery_marks import PAIR_KEY, PROCESSED_KEY, ROWS_KEY, UNEDIT
 Repair = Add | PlanAgain | Replay | Update | Withdraw
 
 
-def list_repairs(family: Family, found: Sequence[DeliveryDifference], config: Config) -> list[Repair]:
+def list_repairs(found: Sequence[DeliveryDifference], config: Config) -> list[Repair]:
     """Returns the changes to the store that correct the different, missing and withdrawn deliveries of one message and
     all that it has caused. Raises BodyDamaged and OSError.
     """

@@ -94,7 +94,7 @@ def new(
             raise click.UsageError("write esb new route --openapi FILE --operation ID")
         _print_route(config, _append_operation(config, registry, openapi, operation, name, target), as_json)
         return
-    shipped = dict(_shipped_templates(config))
+    shipped = dict(_shipped_templates())
     templates = {**{key: spec for key, (spec, _) in shipped.items()}, **config.templates}
     if template is None:
         about: dict[str, str] = {key: spec.about for key, spec in sorted(templates.items())}
@@ -148,7 +148,7 @@ def _print_templates(templates: Mapping[str, str]) -> None:
     print_table([[name, about] for name, about in templates.items()], ["template", "does"])
 
 
-def _shipped_templates(config: Config) -> Iterator[tuple[str, tuple[TemplateSpec, str]]]:
+def _shipped_templates() -> Iterator[tuple[str, tuple[TemplateSpec, str]]]:
     """Each template that esb includes, with its text."""
     for item in files(_TEMPLATE_PACKAGE).iterdir():
         if item.name.endswith(".toml") and item.name != "routes.toml":

@@ -38,8 +38,8 @@ class Document(Struct, frozen=True):
     links: Mapping[str, int]
 
 
-def wsdl_error(message: str, hint: str = "") -> OptionError:
-    return OptionError("soap", message, hint)
+def wsdl_error(message: str) -> OptionError:
+    return OptionError("soap", message)
 
 
 def imports_of(root: Element) -> Iterator[tuple[Element, str]]:

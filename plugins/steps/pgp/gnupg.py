@@ -140,14 +140,14 @@ class Home:
             words = [line.split()[1:] for line in _read_lines(status)]
             return Report(code, [line for line in words if line], _read_lines(errors))
 
-    def run_on_text(self, arguments: Sequence[str], text: str = "", passphrase: str = "") -> tuple[Report, str]:
+    def run_on_text(self, arguments: Sequence[str], text: str = "") -> tuple[Report, str]:
         """Runs gpg like `run`, but with an input and an output that stay in memory, such as keys."""
         with (
             memory_file() as source,
             memory_file() as output,
         ):
             source.write(text.encode())
-            return self.run(arguments, source, output, passphrase), output.read().decode("utf-8", "replace")
+            return self.run(arguments, source, output), output.read().decode("utf-8", "replace")
 
 
 def _wait_for_end(process: subprocess.Popen[bytes], seconds: float) -> int:

@@ -62,7 +62,7 @@ def two_meanings(tree: Any, reading: BodyFacts, known: Mapping[str, Names], *, i
         elif node.name == "size" and compared.get(id(node)) != 0:
             yield from _size_advice(node, names, reading.rules, compared.get(id(node)), is_element=is_element)
         elif is_element and node.name in ("reverse", "lists.indexOf") and id(node) not in lists:
-            yield _text_or_list_advice(node, names)
+            yield _text_or_list_advice(node)
 
 
 def _is_named_as_list(node: Call | Macro, names: Names, compared: int | None) -> bool:
@@ -88,7 +88,7 @@ def _size_advice(
         )
 
 
-def _text_or_list_advice(node: Call, names: Names) -> Advice:
+def _text_or_list_advice(node: Call) -> Advice:
     text = spelling(node.arguments[0])
     function = node.name.removeprefix("lists.")
     call = "reverse()" if function == "reverse" else "indexOf(...)"

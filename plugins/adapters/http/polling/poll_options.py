@@ -79,11 +79,6 @@ class HttpPoll(Struct, frozen=True, forbid_unknown_fields=True):
         return " ".join((self.poll, self.body or "", *self.headers.values()))
 
     @property
-    def sends_window_end(self) -> bool:
-        """Whether the request has `period.end`, so that a later repeat leaves out the items that have come since."""
-        return "period.end" in _USES_WINDOW.findall(self.request_texts)
-
-    @property
     def has_position(self) -> bool:
         """Whether a poll knows what earlier polls have brought: its request changes, or it remembers each item."""
         sends_state = bool(self.state) and _USES_STATE.search(self.request_texts) is not None
