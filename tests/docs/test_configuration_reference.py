@@ -20,7 +20,7 @@ from esb.config.sections.access.logins import LOGIN_KEYS
 from esb.config.specs.checks import ProbeSpec, Waiver
 from esb.config.toml import keys
 from esb.config.tools.words import read_words
-from esb.plugin.component import RESERVED_KEYS
+from esb.plugin.component import RESERVED_KEYS, YIELDING_KEYS
 from esb.plugin.registry import load_plugins
 
 REGISTRY = load_plugins()
@@ -312,8 +312,8 @@ def test_every_key_of_the_table_has_its_word() -> None:
     assert WORDS["top"].keys() == {"esb", "include"}
     assert WORDS["route"].keys() == keys.ROUTE
     assert WORDS["case"].keys() == keys.CASE
-    assert WORDS["source"].keys() == keys.SOURCE
-    assert WORDS["target"].keys() == keys.TARGET
+    assert WORDS["source"].keys() == keys.SOURCE == RESERVED_KEYS["source"] | YIELDING_KEYS["source"]
+    assert WORDS["target"].keys() == keys.TARGET == RESERVED_KEYS["target"] | YIELDING_KEYS["target"]
     assert WORDS["step"].keys() == keys.STEP == RESERVED_KEYS["step"]
     assert WORDS["waive"].keys() == describe_keys(Waiver).keys() - {"place"}
     assert WORDS["probe"].keys() == describe_keys(ProbeSpec).keys() - {"place"}

@@ -4,14 +4,13 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from esb.config.specs.components import Place
-from esb.config.specs.routes import PolicySpec
+from esb.config.specs.key_facts import Key, list_keys
+from esb.config.specs.routes import PolicySpec, RouteSpec
+from esb.config.specs.targets import TargetSpec
 from esb.config.toml import keys
 from esb.config.toml.diagnostics import Diagnostics, Expansion, suggest_name
 
-_POLICY_KEYS: Final = {
-    "route": frozenset({"bad", "unmatched", "missing", "retry", "expires"}),
-    "target": frozenset({"retry", "expires", "when_stuck"}),
-}
+_POLICY_KEYS: Final = {"route": list_keys(Key.FROM_POLICY, RouteSpec), "target": list_keys(Key.FROM_POLICY, TargetSpec)}
 """The keys that a route or a target takes from its policy."""
 
 

@@ -10,6 +10,8 @@ import msgspec
 
 from esb.config.sections.files.overlay import ComponentNames, without_replaced_adapter
 from esb.config.specs.components import Place
+from esb.config.specs.key_facts import Key, list_keys
+from esb.config.specs.targets import TargetSpec
 from esb.config.toml.diagnostics import Diagnostics, Expansion, SourceMap, suggest_name
 from esb.config.toml.keys import CONNECTION, struct_keys
 from esb.config.toml.structs import fields_of
@@ -17,9 +19,7 @@ from esb.plugin.component import Component
 from esb.plugin.option_types import decode_option
 
 KEY: Final = "like"
-NOT_INHERITED: Final = frozenset({"was", "about", "off", "paused", "only_reads", "safe_to_repeat", "ask_first"})
-"""The last three are promises about the requests of one target. For other requests they could lose or double a
-write."""
+NOT_INHERITED: Final = frozenset(list_keys(Key.NOT_INHERITED, TargetSpec))
 _HOST: Final = re.compile(r"://(?:[^/@]*@)?([^/?]*)")
 _PORT: Final = re.compile(r":\d+(?=,|$)")
 

@@ -1,12 +1,14 @@
 """Reads single values of a section by key, and checks their type."""
 
 from collections.abc import Mapping, Sequence
-from typing import Any
+from types import UnionType
+from typing import Any, Literal, get_args, get_origin
 
 from msgspec import Struct
 
 from esb.config.policies.circuit_breaker import OpenAfter
 from esb.config.specs.components import Place
+from esb.config.specs.key_facts import Key, list_fields
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_word
 from esb.config.toml.structs import suggest_value
 from esb.plugin.option_types import Duration, Rate, Size, Template, check_time_limit
@@ -22,6 +24,26 @@ class SectionReader(Struct, frozen=True):
     value: Mapping[str, Any]
     place: Place
     diagnostics: Diagnostics
+
+    def read_plain_keys(self, spec: type[Struct]) -> dict[str, Any]:
+        """Reads the written keys that a spec declares as `Key.PLAIN`. Returns their values by the names of the fields.
+
+        An invalid value is left out, so that its field keeps the default. An invalid flag is false.
+        """
+        fields = [field for field in list_fields(spec, Key.PLAIN) if field.keys[0] in self.value]
+        found = {field.name: self._read_as(field.keys[0], field.kind) for field in fields}
+        return {name: value for name, value in found.items() if value is not None}
+
+    def _read_as(self, key: str, kind: Any) -> Any:
+        if isinstance(kind, UnionType):  # with None, which TOML cannot write
+            kind, _ = get_args(kind)
+        if get_origin(kind) is Literal:
+            return self.choice(key, get_args(kind), None)
+        if kind is str:
+            return self.text(key, None)
+        if kind is bool:
+            return self.flag(key)
+        return self.quantity(key, kind)
 
     def text(self, key: str, default: Any = "") -> Any:
         return self._read(key, str, default, "a string", "str")

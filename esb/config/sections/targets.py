@@ -5,7 +5,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from esb.config.policies.circuit_breaker import OpenAfter
 from esb.config.sections import short_forms as forms
 from esb.config.sections.batches import read_batch
 from esb.config.sections.dead_letters import read_copies_original, read_dead_letters, route_of_dead_letters
@@ -23,13 +22,12 @@ from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import message_prefix, suggest_word
 from esb.message.topic_names import TOPIC_PREFIX, is_topic_name
 from esb.plugin.component import Component
-from esb.plugin.option_types import Duration, RequestMap, Template
+from esb.plugin.option_types import RequestMap, Template
 from esb.plugin.remote_steps import ROUTE_PREFIX, requested_route
 
 _RECIPIENT_KEYS = ("target", "do", "response")
 _CHOICE_KEYS = ("from", "slip", "allow")
 _LOOKUP_PREFIX = "lookup:"
-_WHEN_STUCK = ("block", "skip", "park-key")
 
 DEFAULT_PARTITIONS = 8
 """The number of queues to which the keys of an ordered target are distributed."""
@@ -63,7 +61,6 @@ def read_target(context: ParseContext, name: str, value: Mapping[str, Any]) -> T
         place=place,
         folder=context.folder_of(place),
         name=name,
-        was=section.text("was", None),
         auth=auth,
         limit=None if rate is None else rate[0],
         burst=None if rate is None else rate[1],
@@ -73,32 +70,22 @@ def read_target(context: ParseContext, name: str, value: Mapping[str, Any]) -> T
         is_unordered=is_unordered,
         has_default_order=default_order is not None,
         partitions=_read_partitions(context, with_order, section, place, concurrency or DEFAULT_CONCURRENCY),
-        when_stuck=section.choice("when_stuck", _WHEN_STUCK, "block"),
         retry=retry,
-        timeout=section.quantity("timeout", Duration, Duration(30)),
         owner=section.text("owner", context.defaults.owner),
-        about=section.text("about"),
-        off=section.text("off", None),
-        paused=section.text("paused", None),
-        open_after=section.quantity("open_after", OpenAfter),
-        probe_every=_read_probe_interval(context, value, section, place),
         window=read_window(context, section, place),
         do=do,
-        id_header=section.text("id_header", None),
-        expires=section.quantity("expires", Duration),
         backlog=context.read_struct(
             value.get("backlog"), TargetBacklog, (*place, "backlog"), '{ rows = 100000, size = "1GB" }'
         ),
         batch=read_batch(context, value, place),
         dead_letters=read_dead_letters(context, name, found.common_keys),
         copies_original=read_copies_original(context, name, found.common_keys),
-        accepts=section.text("accepts", None),
-        acknowledged_within=section.quantity("acknowledged_within", Duration),
         ask_first=_read_question(context, found.common_keys.get("ask_first"), (*place, "ask_first")),
-        may_lose=section.flag("may_lose"),
-        only_reads=section.flag("only_reads"),
-        safe_to_repeat=section.flag("safe_to_repeat") if "safe_to_repeat" in section.value else None,
+        **section.read_plain_keys(TargetSpec),
     )
+    if "probe_every" in value and "open_after" not in value:
+        hint = 'write open_after = "10 failures in 1m" beside it'
+        context.report_invalid((*place, "probe_every"), "probe_every needs open_after", hint)
     if spec.members and spec.acknowledged_within is not None:
         message = "a group of targets sends nothing itself, and waits for no acknowledgement"
         context.report_invalid((*place, "acknowledged_within"), message, "write it in each of its members")
@@ -147,16 +134,6 @@ def _read_contract_check(context: ParseContext, section: SectionReader, place: P
     if found is None:
         return ()
     return (StepSpec(component=found.component, options=found.options, place=here, folder=context.folder_of(place)),)
-
-
-def _read_probe_interval(
-    context: ParseContext, value: Mapping[str, Any], section: SectionReader, place: Place
-) -> Duration | None:
-    if "probe_every" in value and "open_after" not in value:
-        message = "probe_every needs open_after"
-        context.report_invalid((*place, "probe_every"), message, 'write open_after = "10 failures in 1m" beside it')
-    found: Duration | None = section.quantity("probe_every", Duration)
-    return found
 
 
 def _read_partitions(

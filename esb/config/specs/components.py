@@ -5,12 +5,13 @@ from collections.abc import Iterable, Mapping
 from datetime import date
 from functools import cached_property
 from pathlib import Path
-from typing import Any, Literal
+from typing import Annotated, Any, Literal
 
 from msgspec import Struct
 
 from esb.config.policies.opening_hours import OpeningHours
 from esb.config.specs.fingerprints import Marks, compute_digest, stated_fields
+from esb.config.specs.key_facts import Key, KeyName
 from esb.errors import OptionError
 from esb.message.part_names import NO_NAMES, Names
 from esb.plugin.component import BusOption, Component, Trait
@@ -113,26 +114,26 @@ class ComponentSpec(Struct, frozen=True, kw_only=True):
 class SourceSpec(ComponentSpec, frozen=True, kw_only=True, dict=True):
     """One item of `from` that is a component. `{ route = true }` is no SourceSpec: see `RouteSpec.from_route`."""
 
-    once: Template | None = None
-    reply: ReplySpec = ReplySpec()
-    every: Duration | None = None
-    auth: str | None = None
-    is_open: bool = False  # other machines may send without a login
-    may_lose: bool = False  # the user accepts that nothing confirms a message
-    placement: str | None = None
+    once: Annotated[Template | None, Key.CUSTOM] = None
+    reply: Annotated[ReplySpec, Key.CUSTOM] = ReplySpec()
+    every: Annotated[Duration | None, Key.PLAIN, Key.OPERATING] = None
+    auth: Annotated[str | None, Key.CUSTOM, Key.OPERATING] = None
+    is_open: Annotated[bool, Key.PLAIN, KeyName("open")] = False  # other machines may send without a login
+    may_lose: Annotated[bool, Key.PLAIN] = False  # the user accepts that nothing confirms a message
+    placement: Annotated[str | None, Key.CUSTOM, Key.OPERATING] = None
     is_sole_reader: bool = False  # of a queue whose messages lead to an order
-    window: OpeningHours | None = None
-    node: str | None = None  # the name of the node that runs it
-    name: str | None = None  # of a subscription, whose position is stored under it
+    window: Annotated[OpeningHours | None, Key.CUSTOM, Key.OPERATING, KeyName("window"), KeyName("except")] = None
+    node: Annotated[str | None, Key.PLAIN, Key.OPERATING] = None  # the name of the node that runs it
+    name: Annotated[str | None, Key.CUSTOM] = None  # of a subscription, whose position is stored under it
     is_named_after_route: bool = False  # a subscription or a timer without a name of its own
-    sender: str = ""  # the address that gets digests of quarantined messages
-    digest: Duration = Duration(86400)
-    limit: Rate | None = None  # of each caller
+    sender: Annotated[str, Key.PLAIN] = ""  # the address that gets digests of quarantined messages
+    digest: Annotated[Duration, Key.PLAIN] = Duration(86400)
+    limit: Annotated[Rate | None, Key.CUSTOM, Key.OPERATING] = None  # of each caller
     burst: int | None = None
-    quota: Rate | None = None
-    deprecated: date | None = None
-    sunset: date | None = None
-    successor: str = ""  # the address that replaces this one
+    quota: Annotated[Rate | None, Key.CUSTOM, Key.OPERATING] = None
+    deprecated: Annotated[date | None, Key.CUSTOM] = None
+    sunset: Annotated[date | None, Key.CUSTOM] = None
+    successor: Annotated[str, Key.CUSTOM] = ""  # the address that replaces this one
 
     @property
     def properties(self) -> Mapping[str, str]:
@@ -219,9 +220,9 @@ class StepSpec(ComponentSpec, frozen=True, kw_only=True):
     """One step. `callees` are the targets and routes (as `route:NAME`) that it sends requests to. `inner` are the
     lists of steps within it. `codec_traits` are the traits of the format that it reads or writes."""
 
-    condition: str | None = None  # `if`, CEL
-    bad: OutcomeSpec | None = None
-    note: str = ""
+    condition: Annotated[str | None, Key.CUSTOM, KeyName("if")] = None  # CEL
+    bad: Annotated[OutcomeSpec | None, Key.CUSTOM] = None
+    note: Annotated[str, Key.CUSTOM, Key.REMARK] = ""
     callees: tuple[str, ...] = ()
     inner: tuple[tuple[StepSpec, ...], ...] = ()
     codec_traits: frozenset[Trait] = frozenset()

@@ -1,12 +1,13 @@
 """Routes with their cases and recipients, and the sections that serve them: defaults, policies, topics, templates."""
 
 from collections.abc import Mapping, Sequence
-from typing import Any, Literal
+from typing import Annotated, Any, Final, Literal
 
 from msgspec import Struct
 
 from esb.config.specs.components import OutcomeSpec, Place, ReplySpec, SourceSpec, StepSpec
-from esb.config.specs.targets import AskFirst
+from esb.config.specs.key_facts import Key, KeyName
+from esb.config.specs.targets import AskFirst, WhenStuck
 from esb.config.tables.decision import Decision
 from esb.config.tables.lost_zeros import NumberKeys
 from esb.message.topic_names import TOPIC_PREFIX
@@ -15,6 +16,8 @@ from esb.plugin.remote_steps import requested_route
 
 AwaitedWork = Literal["all", "keyed", "plan"]
 """What the next message of a route's order key waits for: all deliveries, those with an order key, or only the plan."""
+_QUARANTINE: Final = OutcomeSpec("quarantine")
+_PARK: Final = OutcomeSpec("park")
 
 
 class TargetOrder(Struct, frozen=True, kw_only=True):
@@ -77,12 +80,12 @@ class CaseSpec(Struct, frozen=True, kw_only=True):
     In a route with a `decision`, `when` only describes the row. `RouteSpec.conditions` has the expressions."""
 
     place: Place
-    name: str
-    when: str | None
-    do: tuple[StepSpec, ...] = ()
+    name: Annotated[str, Key.CUSTOM]
+    when: Annotated[str | None, Key.CUSTOM]
+    do: Annotated[tuple[StepSpec, ...], Key.CUSTOM] = ()
     to: tuple[RecipientSpec, ...] = ()
     outcome: OutcomeSpec | None = None
-    note: str = ""
+    note: Annotated[str, Key.CUSTOM] = ""
 
 
 class Retention(Struct, frozen=True, forbid_unknown_fields=True):
@@ -118,42 +121,44 @@ class RouteSpec(Struct, frozen=True, kw_only=True):
 
     name: str
     place: Place
-    was: str | None = None
-    about: str = ""
-    owner: str = ""
-    contact: str = ""
-    runbook: str = ""
-    why: str = ""
-    review_by: str = ""
-    sources: tuple[SourceSpec, ...] = ()
-    from_route: bool = False  # whether `from` has `{ route = true }`: other routes may send to it
+    was: Annotated[str | None, Key.PLAIN, Key.OPERATING, Key.REMARK] = None
+    about: Annotated[str, Key.PLAIN, Key.OPERATING, Key.REMARK] = ""
+    owner: Annotated[str, Key.CUSTOM, Key.OPERATING, Key.REMARK, Key.RENDERED] = ""
+    contact: Annotated[str, Key.PLAIN, Key.OPERATING, Key.REMARK] = ""
+    runbook: Annotated[str, Key.PLAIN, Key.OPERATING, Key.REMARK] = ""
+    why: Annotated[str, Key.PLAIN, Key.OPERATING, Key.REMARK] = ""
+    review_by: Annotated[str, Key.CUSTOM, Key.OPERATING, Key.REMARK] = ""
+    sources: Annotated[tuple[SourceSpec, ...], Key.CUSTOM, KeyName("from")] = ()
+    from_route: Annotated[bool, Key.PLANNED] = False
+    """Whether `from` has `{ route = true }`: other routes may send to it."""
     call_reply: ReplySpec = ReplySpec()  # for requests of other routes, when no `reply` step gives one
-    do: tuple[StepSpec, ...] = ()
-    cases: tuple[CaseSpec, ...] = ()
-    decision: Decision | None = None  # of a routing table with `when`: each rule belongs to the case with its index
+    do: Annotated[tuple[StepSpec, ...], Key.CUSTOM, Key.PLANNED] = ()
+    cases: Annotated[tuple[CaseSpec, ...], Key.CUSTOM, Key.PLANNED] = ()
+    decision: Annotated[Decision | None, Key.PLANNED] = None
+    """Of a routing table with `when`: each rule belongs to the case with its index."""
     number_keys: NumberKeys | None = None  # of a routing table with `on`
-    to: tuple[RecipientSpec, ...] = ()  # for every message, whatever its case
-    match: Literal["first", "all"] = "first"
-    once: Template | None = None
-    once_for: Duration = Duration(7 * 86400)
-    duplicate: Literal["answer", "drop", "park"] = "answer"
-    keys: Mapping[str, Template] = {}
-    order_by: Template | None = None
-    is_unordered: bool = False  # `order_by = "none"`
-    has_kept_order: bool = False  # esb has chosen its order key, which a message may lack
-    order_awaits: AwaitedWork = "all"
-    when_stuck: Literal["block", "skip"] = "block"
-    retain: Retention = Retention()
-    expires: Duration | None = None
-    retry: str | None = None
-    bad: OutcomeSpec = OutcomeSpec("quarantine")
-    unmatched: OutcomeSpec = OutcomeSpec("park")
-    missing: OutcomeSpec | None = None
+    to: Annotated[tuple[RecipientSpec, ...], Key.CUSTOM, Key.PLANNED] = ()  # for every message, whatever its case
+    bad: Annotated[OutcomeSpec, Key.CUSTOM, Key.PLANNED, Key.RENDERED, Key.SHOWN, Key.FROM_POLICY] = _QUARANTINE
+    unmatched: Annotated[OutcomeSpec, Key.CUSTOM, Key.PLANNED, Key.RENDERED, Key.SHOWN, Key.FROM_POLICY] = _PARK
+    missing: Annotated[OutcomeSpec | None, Key.CUSTOM, Key.PLANNED, Key.RENDERED, Key.SHOWN, Key.FROM_POLICY] = None
     """None stands for `missing = "false"`."""
     allows_empty: bool = False
     """Whether `missing` is not written, and so spares the empty values that a case can compare."""
-    off: str | None = None
-    paused: str | None = None
+    match: Annotated[Literal["first", "all"], Key.CUSTOM, Key.PLANNED, Key.RENDERED, Key.SHOWN] = "first"
+    once: Annotated[Template | None, Key.CUSTOM, Key.PLANNED, Key.SHOWN] = None
+    once_for: Annotated[Duration, Key.CUSTOM, Key.OPERATING, Key.RENDERED, Key.SHOWN] = Duration(7 * 86400)
+    duplicate: Annotated[Literal["answer", "drop", "park"], Key.PLAIN, Key.RENDERED, Key.SHOWN] = "answer"
+    keys: Annotated[Mapping[str, Template], Key.CUSTOM, Key.OPERATING] = {}
+    order_by: Annotated[Template | None, Key.CUSTOM] = None
+    is_unordered: bool = False  # `order_by = "none"`
+    has_kept_order: bool = False  # esb has chosen its order key, which a message may lack
+    order_awaits: AwaitedWork = "all"
+    when_stuck: Annotated[Literal["block", "skip"], Key.PLAIN, Key.OPERATING] = "block"
+    retain: Annotated[Retention, Key.CUSTOM, Key.OPERATING, Key.RENDERED] = Retention()
+    expires: Annotated[Duration | None, Key.PLAIN, Key.PLANNED, Key.SHOWN, Key.FROM_POLICY] = None
+    retry: Annotated[str | None, Key.CUSTOM, Key.OPERATING, Key.SHOWN, Key.FROM_POLICY] = None
+    off: Annotated[str | None, Key.PLAIN, Key.OPERATING] = None
+    paused: Annotated[str | None, Key.PLAIN, Key.OPERATING] = None
     dead_copy_routes: tuple[str, ...] = ()
     """The routes that get the dead letters of its copies. The loader takes them from the targets."""
 
@@ -200,9 +205,9 @@ class Defaults(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
     owner: str = ""
     retry: str = "patient"
-    unmatched: OutcomeSpec = OutcomeSpec("park")
+    unmatched: OutcomeSpec = _PARK
     missing: OutcomeSpec | None = None
-    bad: OutcomeSpec = OutcomeSpec("quarantine")
+    bad: OutcomeSpec = _QUARANTINE
     retain: Retention = Retention()
     retain_by_class: RetentionByClass = RetentionByClass()
     once_for: Duration = Duration(7 * 86400)
@@ -221,7 +226,7 @@ class PolicySpec(Struct, frozen=True, forbid_unknown_fields=True):
     missing: OutcomeSpec | None = None
     retry: str | None = None
     expires: Duration | None = None
-    when_stuck: Literal["block", "skip", "park-key"] | None = None
+    when_stuck: WhenStuck | None = None
 
 
 class TopicSpec(Struct, frozen=True, forbid_unknown_fields=True):

@@ -8,6 +8,7 @@ from msgspec import Meta, Struct, field
 from esb.config.policies.circuit_breaker import OpenAfter
 from esb.config.policies.opening_hours import OpeningHours
 from esb.config.specs.components import ComponentSpec, StepSpec
+from esb.config.specs.key_facts import Key, KeyName
 from esb.errors import OptionError
 from esb.plugin.component import OverwrittenKey
 from esb.plugin.option_types import Duration, Expression, Rate, RequestMap, RequestTemplate, Size, Template
@@ -61,48 +62,57 @@ class AskFirst(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
 
 MIN_DEFAULT_QUESTION_WAIT_S = 300.0
+WhenStuck = Literal["block", "skip", "park-key"]
 ParkedWrites = Literal["", "all", "POST and PATCH"]
 
 
 class TargetSpec(ComponentSpec, frozen=True, kw_only=True):
-    """One `[target.NAME]`."""
+    """One `[target.NAME]`.
+
+    `ask_first`, `only_reads` and `safe_to_repeat` are promises about the requests of this target. If another target
+    inherited them, it could lose or double a write.
+    """
 
     name: str
-    was: str | None = None
-    auth: str | None = None
-    limit: Rate | None = None
-    burst: int | None = None
-    concurrency: int = 8
+    was: Annotated[str | None, Key.PLAIN, Key.OPERATING, Key.REMARK, Key.NOT_INHERITED] = None
+    owner: Annotated[str, Key.CUSTOM, Key.OPERATING, Key.REMARK, Key.RENDERED] = ""
+    auth: Annotated[str | None, Key.CUSTOM, Key.OPERATING, Key.SHOWN] = None
+    limit: Annotated[Rate | None, Key.CUSTOM, Key.OPERATING, Key.SHOWN] = None
+    burst: Annotated[int | None, Key.SHOWN] = None
+    concurrency: Annotated[int, Key.CUSTOM, Key.OPERATING, Key.RENDERED, Key.SHOWN] = 8
     has_default_concurrency: bool = False
-    order_by: Template | None = None
+    order_by: Annotated[Template | None, Key.CUSTOM, Key.SHOWN] = None
     is_unordered: bool = False  # `order_by = "none"`
     has_default_order: bool = False  # `order_by` is `Component.order_by`
     overwrites: OverwrittenKey | None = None  # gives the order, where there is no `order_by`
     former_overwrites: OverwrittenKey | None = None  # may have ordered the deliveries from before its `order_by`
-    partitions: int = 0  # queues on RabbitMQ, each delivered by one node at a time; 0: one for all nodes
-    when_stuck: Literal["block", "skip", "park-key"] = "block"
-    retry: str = "patient"
-    timeout: Duration = Duration(30)
-    owner: str = ""
-    about: str = ""
-    off: str | None = None
-    paused: str | None = None
-    open_after: OpenAfter | None = None
-    probe_every: Duration | None = None
-    batch: BatchSpec | None = None
-    window: OpeningHours | None = None
-    do: tuple[StepSpec, ...] = ()
-    id_header: str | None = None
-    expires: Duration | None = None
-    backlog: TargetBacklog | None = None
-    dead_letters: str | None = None  # the route that gets a copy of each
+    partitions: Annotated[int, Key.CUSTOM] = 0
+    """Queues on RabbitMQ, each delivered by one node at a time; 0: one for all nodes."""
+    when_stuck: Annotated[WhenStuck, Key.PLAIN, Key.OPERATING, Key.RENDERED, Key.SHOWN, Key.FROM_POLICY] = "block"
+    retry: Annotated[str, Key.CUSTOM, Key.OPERATING, Key.RENDERED, Key.SHOWN, Key.FROM_POLICY] = "patient"
+    timeout: Annotated[Duration, Key.PLAIN, Key.OPERATING, Key.RENDERED, Key.SHOWN] = Duration(30)
+    about: Annotated[str, Key.PLAIN, Key.OPERATING, Key.REMARK, Key.NOT_INHERITED] = ""
+    off: Annotated[str | None, Key.PLAIN, Key.OPERATING, Key.NOT_INHERITED] = None
+    paused: Annotated[str | None, Key.PLAIN, Key.OPERATING, Key.NOT_INHERITED] = None
+    open_after: Annotated[OpenAfter | None, Key.PLAIN, Key.OPERATING, Key.SHOWN] = None
+    probe_every: Annotated[Duration | None, Key.PLAIN, Key.OPERATING, Key.SHOWN] = None
+    batch: Annotated[BatchSpec | None, Key.CUSTOM, Key.SHOWN] = None
+    window: Annotated[
+        OpeningHours | None, Key.CUSTOM, Key.OPERATING, Key.SHOWN, KeyName("window"), KeyName("except")
+    ] = None
+    do: Annotated[tuple[StepSpec, ...], Key.CUSTOM, Key.PLANNED] = ()
+    id_header: Annotated[str | None, Key.PLAIN] = None
+    expires: Annotated[Duration | None, Key.PLAIN, Key.PLANNED, Key.SHOWN, Key.FROM_POLICY] = None
+    backlog: Annotated[TargetBacklog | None, Key.CUSTOM, Key.OPERATING, Key.SHOWN] = None
+    dead_letters: Annotated[str | None, Key.CUSTOM, Key.OPERATING] = None  # the route that gets a copy of each
     copies_original: bool = False  # that copy is the message as it has entered its route
-    accepts: str | None = None  # the contract of the sent body: the last step of `do` checks it
-    acknowledged_within: Duration | None = None
-    ask_first: AskFirst | None = None
-    only_reads: bool = False
-    safe_to_repeat: bool | None = None
-    may_lose: bool = False  # the user accepts that nothing confirms a delivery
+    accepts: Annotated[str | None, Key.PLAIN, Key.PLANNED, Key.SHOWN] = None
+    """The contract of the sent body: the last step of `do` checks it."""
+    acknowledged_within: Annotated[Duration | None, Key.PLAIN] = None
+    ask_first: Annotated[AskFirst | None, Key.CUSTOM, Key.NOT_INHERITED] = None
+    only_reads: Annotated[bool, Key.PLAIN, Key.NOT_INHERITED] = False
+    safe_to_repeat: Annotated[bool | None, Key.PLAIN, Key.NOT_INHERITED] = None
+    may_lose: Annotated[bool, Key.PLAIN] = False  # the user accepts that nothing confirms a delivery
     parks: ParkedWrites = ""  # after an unknown outcome, whatever the retry policy says
 
     @property

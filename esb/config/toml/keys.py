@@ -8,11 +8,12 @@ import msgspec
 
 from esb.config.sections.files.former_keys import FORM_KEYS, STRICT_HINT, STRICT_KEY, find_present_key
 from esb.config.specs.bus import BusSettings, Listener
-from esb.config.specs.components import Place
-from esb.config.specs.routes import Defaults
+from esb.config.specs.components import Place, SourceSpec, StepSpec
+from esb.config.specs.key_facts import key_types
+from esb.config.specs.routes import CaseSpec, Defaults, RouteSpec
+from esb.config.specs.targets import TargetSpec
 from esb.config.toml.diagnostics import Diagnostics
 from esb.config.toml.positions import KeyPath, Positions
-from esb.plugin.component import RESERVED_KEYS
 
 CONNECTION: Final = "connection"
 PATH_KEYS: Final = frozenset({"method", "path"})
@@ -51,32 +52,17 @@ FORMAT_STEPS: Final = ("read", "write")
 of a codec names it in one of `FORMAT_STEPS`."""
 CASE_ENDINGS: Final = ("to", "drop", "park", "dead", "reply")
 """A case has exactly one of these keys."""
-CASE: Final = frozenset({"name", "when", "otherwise", "do", "note", *CASE_ENDINGS})
+CASE: Final = frozenset({*key_types(CaseSpec), "otherwise", *CASE_ENDINGS})
 TEMPLATE_KEYS: Final = frozenset({"template", "with"})
 """Keys of a route that is made from a template."""
-ROUTE: Final = TEMPLATE_KEYS | frozenset(
-    {
-        "policy", "order_by", "when_stuck", "was",
-        "about", "owner", "contact", "runbook", "why", "review_by", "keys", "once", "once_for", "duplicate", "retain",
-        "expires", "retry", "bad", "unmatched", "missing", "match", "from", "do", "cases", "to", "off", "paused",
-    }
-)  # fmt: skip
-SOURCE: Final = frozenset({"limit", "quota", "deprecated", "sunset", "successor", "open", "may_lose"}) | frozenset(
-    {"window", "except", "reply", "once", "every", "auth", "placement", "node", "name", "sender", "digest"}
-)
-TARGET: Final = frozenset(
-    {
-        "auth", "limit", "concurrency", "order_by", "when_stuck", "retry", "timeout", "owner", "about", "off", "paused",
-        "open_after", "probe_every", "batch", "do", "id_header", "expires", "backlog", "partitions", "policy",
-        "accepts", "window", "except", "acknowledged_within", "dead_letters", "ask_first", "only_reads", "like",
-        "safe_to_repeat", "was", "may_lose",
-    }
-)  # fmt: skip
+ROUTE: Final = frozenset({*key_types(RouteSpec), *TEMPLATE_KEYS, "policy"})
+SOURCE: Final = frozenset(key_types(SourceSpec))
+TARGET: Final = frozenset({*key_types(TargetSpec), "like", "policy"})
 GIVEN: Final = frozenset({"file", "text", "header", "source", "before"})
 EXPECT: Final = frozenset(
     {"case", "delivered", "tries", "ends", "bodies", "holds", "dropped", "reply", "state", "parts", "within"}
 )
-STEP: Final = frozenset({"if", "bad", "note"})
+STEP: Final = frozenset(key_types(StepSpec))
 _ROUTING_SECTIONS: Final = ("bus", "defaults", "policy", "route", "steps", "target", "template", "topic")
 TIMER_SOURCE: Final = "timer"
 """The only source that the language itself names: `from = { every = "30s" }` is short for it."""
@@ -205,7 +191,7 @@ _KEYS_OF_SECTION: Final[Mapping[str, frozenset[str]]] = {
     "defaults": struct_keys(Defaults),
     "listener": struct_keys(Listener),
     "route": ROUTE,
-    "target": TARGET | RESERVED_KEYS["target"],
+    "target": TARGET,
 }
 
 

@@ -29,6 +29,7 @@ from esb.config.specs.access import GroupSpec, UserSpec
 from esb.config.specs.bus import BusSettings, Listener
 from esb.config.specs.checks import ProbeSpec, TestSpec, Waiver
 from esb.config.specs.components import OutcomeSpec, ReplySpec, SourceSpec, StepSpec
+from esb.config.specs.key_facts import key_types
 from esb.config.specs.routes import CaseSpec, Defaults, PolicySpec, RecipientSpec, RouteSpec, TemplateSpec, TopicSpec
 from esb.config.specs.targets import TargetSpec
 from esb.config.toml import keys
@@ -71,8 +72,6 @@ _TYPE_SCHEMAS: Final[Mapping[Any, Schema]] = {
     ReplySpec: _REPLY,
 }
 """Types with a schema of their own."""
-_FIELD_NAMES: Final = {"from": "sources", "if": "condition", "open": "is_open"}
-"""Keys whose field in the Struct has another name."""
 _TEMPLATE_KEYS: Final[Schema] = {"template": _TEXT, "with": {"type": "object"}, "policy": _TEXT}
 """Keys of a route or target that the loader resolves, so that its Struct does not have them."""
 _ONE_OR_MORE: Final = frozenset({"from", "to"})
@@ -122,7 +121,7 @@ def build_schema(registry: Registry) -> Schema:
             **named,
             "additionalProperties": _closed_object(
                 {
-                    **_shared_key_schemas("route", keys.ROUTE - _TEMPLATE_KEYS.keys(), RouteSpec),
+                    **_shared_key_schemas("route", RouteSpec),
                     **_add_descriptions("route", {**_TEMPLATE_KEYS, "cases": _cases_schema()}),
                 }
             ),
@@ -152,7 +151,7 @@ def _cases_schema() -> Schema:
 
 def _short_form_definitions() -> Schema:
     """The definitions of values that have a short form ("text") and a long one ({ key = value })."""
-    case = _shared_key_schemas("case", keys.CASE - {"otherwise"} - set(keys.CASE_ENDINGS), CaseSpec)
+    case = _shared_key_schemas("case", CaseSpec)
     ends = {key: {"$ref": "#/definitions/items"} if key == "to" else _TEXT for key in keys.CASE_ENDINGS}
     step = {"type": "array", "items": _TYPE_SCHEMAS[StepSpec]}
     to = {"anyOf": [_TEXT, _closed_object({"target": _TEXT, "do": step, "response": _TEXT}, ["target"])]}
@@ -199,12 +198,12 @@ def _component_definitions(registry: Registry) -> Schema:
     """The definitions of sources, targets and steps: the options of each component and the keys that all of them
     have."""
     common = {
-        "source": _shared_key_schemas("source", keys.SOURCE, SourceSpec),
+        "source": _shared_key_schemas("source", SourceSpec),
         "target": {
-            **_shared_key_schemas("target", keys.TARGET - {"policy", "like"}, TargetSpec),
+            **_shared_key_schemas("target", TargetSpec),
             **_add_descriptions("target", {"policy": _TEXT, "like": _TEXT}),
         },
-        "step": _shared_key_schemas("step", keys.STEP, StepSpec),
+        "step": _shared_key_schemas("step", StepSpec),
     }
     rate = _TYPE_SCHEMAS[units.Rate]
     common["target"]["limit"] = {
@@ -301,13 +300,10 @@ def _option_schemas(item: Component[Any]) -> Schema:
     return schemas
 
 
-def _shared_key_schemas(section: str, names: frozenset[str], kind: type[Struct]) -> Schema:
-    """The keys that all components of a kind have, with the types of the loader's Struct."""
-    hints = typing.get_type_hints(kind)
-    schemas = {
-        key: type_schema(str | HolidayOptions if key == "except" else hints[_FIELD_NAMES.get(key, key)])
-        for key in sorted(names)
-    }
+def _shared_key_schemas(section: str, spec: type[Struct]) -> Schema:
+    """The keys that all components of a kind have, with the types of their fields."""
+    kinds = key_types(spec)
+    schemas = {key: type_schema(str | HolidayOptions if key == "except" else kinds[key]) for key in sorted(kinds)}
     for key in _ONE_OR_MORE & schemas.keys():
         schemas[key] = _one_or_list(schemas[key]["items"])
     return _add_descriptions(section, schemas)

@@ -10,17 +10,16 @@ from typing import Any, Final
 from esb.config.model import Config
 from esb.config.route_graph import DETACHED_EDGES, RouteGraph
 from esb.config.sections.option_values import leaves
-from esb.config.specs.components import Place
+from esb.config.specs.components import Place, SourceSpec
+from esb.config.specs.key_facts import Key, list_keys
+from esb.config.specs.routes import RouteSpec
+from esb.config.specs.targets import TargetSpec
 from esb.config.tools.affected_routes import routes_planning_for, used_places
 from esb.config.ways import steps_of_config
 from esb.engine.routing.guesses.guess_places import MadeGuess
 
-OPERATING_KEYS: Final = frozenset((
-    "about", "owner", "contact", "runbook", "why", "review_by", "keys", "retain", "strict", "paused", "off",
-    "retry", "timeout", "limit", "quota", "concurrency", "window", "except", "auth", "tls", "every", "once_for",
-    "open_after", "probe_every", "backlog", "dead_letters", "when_stuck", "node", "placement", "was",
-))  # fmt: skip
-"""Keys of routes, sources and targets that change no content."""
+OPERATING_KEYS: Final = frozenset({*list_keys(Key.OPERATING, RouteSpec, SourceSpec, TargetSpec), "tls", "strict"})
+"""Keys of routes, sources and targets that change no content. Only stored configurations have `strict`."""
 _NAMED_IN_TEXTS: Final = ("steps", "decision", "lookup", "var", "namespaces")
 """The sections whose entries count if another setting has their name."""
 _KEYS_WITH_RECIPIENTS: Final = frozenset(("to", "target", "allow", "response", "reply", "from", "answer"))
