@@ -197,7 +197,7 @@ class Replanner:
                     listener=listener,
                 )
                 new = plan.message
-                key = plan.key
+                key = plan.key and plan.key.text
         except Invalid as refusal:
             return ReplanResult(row.route, "refused", f"{refusal.status} {describe(refusal)}", refusal=refusal.code)
         recorded = {answer.about: answer for step in row.answers.values() for answer in step.values()}
@@ -230,7 +230,7 @@ class _Continuation(Struct, frozen=True):
             return replace(result, record=new)
         kind = Stage.parse(new.stage).kind
         stops = kind == "remote" or (kind in ("fold", "fold-here") and new.made != "part")
-        keys = new.once, new.part_key and new.part_key.key
+        keys = new.once and new.once.text, new.part_key and new.part_key.text
         made_before = self._made_results(new.made_messages) if stops else ()
         return replace(
             result,
@@ -293,7 +293,7 @@ class _Continuation(Struct, frozen=True):
         the listener.
         """
         quiet = replace(self, listener=None, each=None)
-        return [quiet.result(item, item.once, item.body.data or b"") for item in made]
+        return [quiet.result(item, item.once and item.once.text, item.body.data or b"") for item in made]
 
     def _continue_requests(
         self, new: NewMessage, key: str | None, data: bytes, row: OpenMessage | None

@@ -165,7 +165,7 @@ class StoredPlans:
             if _PREVIEW_HEADER in (other.headers or ()):
                 self.left_out.append(f"the content for {item.target} is encrypted or signed anew each time")
                 yield replace(other, body=other.body or NewBody(data=new.body))
-            elif item.order_key and other.order_key and item.order_key in (ANY_KEY, other.former_order_key):
+            elif item.order_key and other.order_key and item.order_key in (ANY_KEY, *other.order_spellings):
                 yield replace(item, order_key=other.order_key)
             else:
                 yield item

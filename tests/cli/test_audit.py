@@ -185,9 +185,7 @@ def test_a_syslog_line_keeps_to_the_grammar_whatever_the_record_has(fields: dict
 
 @pytest.mark.slow
 @pytest.mark.parametrize("steps", [10, 17])
-def test_records_of_an_earlier_release_stay_and_join_the_chain(
-    bus: CommandBus, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, steps: int
-) -> None:
+def test_records_of_an_earlier_release_stay_and_join_the_chain(bus: CommandBus, tmp_path: Path, steps: int) -> None:
     (tmp_path / "var").mkdir()
     with closing(sqlite3.connect(tmp_path / "var/esb.db", isolation_level=None)) as db:
         db.execute("PRAGMA auto_vacuum = INCREMENTAL")

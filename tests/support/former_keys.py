@@ -7,7 +7,8 @@ from typing import Any
 import pytest
 
 from esb.engine.routing import message_keys
-from esb.expressions.key_template import FilledKey, KeyTemplate
+from esb.expressions.key_template import KeyTemplate
+from esb.message.values.filled_key import FilledKey
 
 
 @contextmanager
@@ -17,7 +18,7 @@ def storing_former_keys() -> Iterator[None]:
 
     def fill_as_written(self: KeyTemplate, *arguments: Any, **options: Any) -> FilledKey:
         key = fill(self, *arguments, **options)
-        return key if key.other is None else FilledKey(key.other)
+        return key if key.former is None else FilledKey(key.former)
 
     def digest_as_written(tree: Any, raw: bytes, decimal_mark: str, *, is_typed: bool = False) -> bytes:
         return message_keys.content_digest(tree, raw)

@@ -25,6 +25,7 @@ from esb.engine.store.records import (
 )
 from esb.engine.store.store import Store
 from esb.message.ids import new_uid
+from esb.message.values.filled_key import FilledKey
 
 _WAITING = """SELECT target, count(*), sum(size) FROM delivery WHERE state IN ('due', 'parked', 'forwarded')
 GROUP BY 1"""
@@ -77,6 +78,8 @@ async def accept(store: Store, *deliveries: str | NewDelivery, **more: Any) -> S
     """Accepts one message. Fields of the Acceptance (key, source_id, ...) are given by name."""
     fields = ("key", "source_id", "source_uid", "payload", "once_for", "source", "checkpoint")
     given = {name: more.pop(name) for name in fields if name in more}
+    if given.get("key") is not None:
+        given["key"] = FilledKey(given["key"])
     return await store.accept(Acceptance(message=message(*deliveries, **more), **given))
 
 

@@ -7,6 +7,7 @@ from msgspec import Struct
 
 from esb.engine.store.staged.stages import StageProgress
 from esb.errors import Busy
+from esb.message.values.filled_key import FilledKey
 from esb.plugin.sources import Accepted, Incoming, PlanResult
 
 
@@ -24,7 +25,7 @@ class Forwarding(Protocol):
         """
         ...
 
-    def owner_after_planning(self, route: str, message: Incoming, key: str | None, /) -> int | None:
+    def owner_after_planning(self, route: str, message: Incoming, key: FilledKey | None, /) -> int | None:
         """Returns the other worker that must accept a planned message, given its idempotency key."""
         ...
 
@@ -56,7 +57,7 @@ class NoForwarding:
         """Returns None, which means that this process accepts the message."""
         return None
 
-    def owner_after_planning(self, route: str, message: Incoming, key: str | None) -> int | None:
+    def owner_after_planning(self, route: str, message: Incoming, key: FilledKey | None) -> int | None:
         """Returns None, which means that this process commits the message."""
         return None
 

@@ -245,8 +245,6 @@ class PlanContext(Struct):
     """The input of the step or the case that has failed last."""
     version: Version | None = None
     """The version that the first check of several versions has found."""
-    other_key: str | None = None
-    """The former spelling of the idempotency key, if that differs. See `FilledKey`."""
     turn: Turn | None = None
     """The turn for which the message waits, in a route with `order_by`."""
 

@@ -27,6 +27,7 @@ from esb.engine.store.records import (
 from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import Invalid
 from esb.message.message import Message, MessageScope
+from esb.message.values.filled_key import FilledKey
 
 
 class Unplanned(Struct):
@@ -46,9 +47,9 @@ class Unplanned(Struct):
     """The index of the next step."""
     stop: int | None = None
     """The index of the staged step in front of which planning ends; None: it ends with the deliveries."""
-    key: str | None = None
+    key: FilledKey | None = None
     """The idempotency key."""
-    received: tuple[Message, str | None] | None = None
+    received: tuple[Message, FilledKey | None] | None = None
     """`message` and `key` as the source gave them, for a message that ends before its first stop. It leaves no key of
     `once`: a filtered draft would make the final order a conflict."""
     plan: NewMessage | None = None

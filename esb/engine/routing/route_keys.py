@@ -22,6 +22,7 @@ from esb.engine.store.records import Turn
 from esb.errors import MessageError
 from esb.expressions.key_template import KeyTemplate
 from esb.message.message import PROBE_HEADER, Message, MessageScope
+from esb.message.values.filled_key import FilledKey
 
 
 class RouteKeys:
@@ -39,7 +40,7 @@ class RouteKeys:
         has_parts = route.split_index is not None
         self._may_be_of_parts = [name for name, text in route.spec.keys.items() if has_parts and body_fields(text)]
 
-    def fill_whole(self, message: Message, once: str | None, context: PlanContext) -> str | None:
+    def fill_whole(self, message: Message, once: FilledKey | None, context: PlanContext) -> FilledKey | None:
         """Computes the keys of a whole message. Returns its idempotency key, and sets its business keys and its turn in
         the context.
 
@@ -51,9 +52,7 @@ class RouteKeys:
         try:
             context.turn = self._turn_of_whole(message, context, hint=hint)
             if route.once is not None:
-                key = fill_once(route.once, scope, hint)
-                once = key.text
-                context.other_key = key.other
+                once = fill_once(route.once, scope, hint)
             context.keys = fill_business_keys(route.keys, scope, hint)
         except MessageError as error:
             raise self._steps.bad_data_error(error) from error

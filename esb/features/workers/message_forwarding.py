@@ -26,6 +26,7 @@ from esb.features.workers.repeats.by_content import DigestRequest
 from esb.features.workers.repeats.by_key import KeyRequest
 from esb.features.workers.repeats.finder import OutcomeAtWorker, OutcomeRequest, RepeatFinder
 from esb.features.workers.worker_group import WorkerGroup
+from esb.message.values.filled_key import FilledKey
 from esb.plugin.sources import Accepted, Incoming, PlanResult
 
 
@@ -76,10 +77,11 @@ class MessageForwarding:
         known before planning."""
         return self._unless_own(self._ownership.owner_before_planning(route, message))
 
-    def owner_after_planning(self, route: str, message: Incoming, key: str | None) -> int | None:
+    def owner_after_planning(self, route: str, message: Incoming, key: FilledKey | None) -> int | None:
         """The other worker that must accept a planned message, given its idempotency key; None when this
         worker does."""
-        return self._unless_own(self._ownership.owner_after_planning(route, message, key))
+        text = None if key is None else key.text
+        return self._unless_own(self._ownership.owner_after_planning(route, message, text))
 
     async def claim_at_owner(self, progress: StageProgress) -> StageProgress:
         """Reserves the idempotency key of a message that was released from hold, at the worker that is responsible for

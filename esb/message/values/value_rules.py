@@ -30,16 +30,6 @@ _MAX_KEY_EXPONENT: Final = 1000
 _MAX_USUAL_DECIMALS: Final = 6
 
 
-class SharedKey(str):
-    """An alternative spelling of an idempotency key, which is ambiguous because other messages can have it too.
-
-    It is the normal form (`key_of`) that a declared string would have as a number, and that the store may have: `1.1`
-    for `1.10`. So a stored one counts only with the same payload.
-    """
-
-    __slots__ = ()
-
-
 def has_no_value(value: Any) -> bool:
     """Whether a value is null, nil, empty or blank. An XML element that has its data in attributes has a value,
     also when its end tag is on the next line."""

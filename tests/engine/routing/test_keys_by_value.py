@@ -390,7 +390,7 @@ def test_a_key_with_thousands_knows_the_text_that_release_0_4_has_stored() -> No
     scope = FileScope(",")
     scope["body"] = with_decimal_mark({"a": "1,50", "b": "1.250"}, ",")
     key = KeyTemplate(template).fill_once(scope)
-    assert (key.text, key.other) == ("1.5-1250", "1.5-1.250")
+    assert (key.text, key.former) == ("1.5-1250", "1.5-1.250")
 
 
 @pytest.mark.slow

@@ -198,7 +198,7 @@ def planned(planner, data):
     plan = planner.plan(message_of(data, planner.spec.name), NewBody(data=data, size=len(data)))
     assert plan.message.state == "open", (plan.message.reason, data)
     sent = [(one.target, one.order_key, one.body and one.body.data) for one in plan.message.deliveries]
-    return sent, plan.key, json.dumps(plan.message.keys, sort_keys=True)
+    return sent, plan.key and plan.key.text, json.dumps(plan.message.keys, sort_keys=True)
 
 
 async def results_of(folder, routes, orders=None):

@@ -32,6 +32,7 @@ from esb.engine.store.records import Acceptance, Settlement, Stored, StoredDeliv
 from esb.engine.store.staged.stages import StageProgress
 from esb.engine.store.store import Store
 from esb.errors import Conflict
+from esb.message.values.filled_key import FilledKey
 
 pytestmark = pytest.mark.slow
 
@@ -105,7 +106,9 @@ class Outbox(RuleBasedStateMachine):
             due = self.clock.now() + (60 if later else 0)
             made.append(delivery(target, nr=numbers[target], order_key=order, due=due, body=b"b" * len(target)))
         new = message(*made, accepted_at=self.clock.now())
-        acceptance = Acceptance(message=new, key=key, payload=payload, once_for=36500 * DAY)
+        acceptance = Acceptance(
+            message=new, key=None if key is None else FilledKey(key), payload=payload, once_for=36500 * DAY
+        )
         known = self.keys.get(key) if key is not None else None
         try:
             stored = self.do(self.store.accept(acceptance))

@@ -26,6 +26,7 @@ from esb.features.workers.repeats.finder import RepeatFinder
 from esb.features.workers.shared_limits import SharedLimits
 from esb.features.workers.worker import WorkerPlacement
 from esb.features.workers.worker_group import WorkerGroup
+from esb.message.values.filled_key import FilledKey
 from esb.plugin.sources import Incoming, Share
 from esb.testing.harness import open_harness
 
@@ -69,7 +70,7 @@ async def test_a_single_worker_has_no_others_and_runs_every_source(tmp_path: Pat
 async def test_a_single_worker_accepts_every_message() -> None:
     forwarding, message = NoForwarding(), Incoming(body=b"{}")
     assert forwarding.owner_before_planning("orders", message) is None
-    assert forwarding.owner_after_planning("orders", message, "4711") is None
+    assert forwarding.owner_after_planning("orders", message, FilledKey("4711")) is None
     assert [type(item) for item in await forwarding.forward(2, "orders", "http", [message])] == [Busy]
 
 

@@ -8,6 +8,7 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 from support import held_items
 from support.encryption import encrypting
@@ -24,9 +25,10 @@ from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.records import Acceptance, NewBody, NewMessage
 from esb.errors import Busy, Conflict
 from esb.features.workers.ownership import Ownership
+from esb.features.workers.repeats.by_key import AskedKeys, to_asked
 from esb.features.workers.supervisor import worker_config
 from esb.features.workers.worker_group import WorkerGroup
-from esb.message.values.value_rules import SharedKey
+from esb.message.values.filled_key import FilledKey
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Double, with_doubles, write_config
 
@@ -192,10 +194,18 @@ async def test_keys_in_their_former_spelling_are_found_at_their_owners(tmp_path:
         assert [(item.id, item.duplicate) for item in again] == [(item.id, True) for item in first]
 
 
+def test_a_key_reaches_another_worker_with_its_former_spelling() -> None:
+    key = FilledKey("1.10", "1.1", is_former_shared=True)
+    message = NewMessage(uid="new", made="source", route="orders", accepted_at=0.0, body=NewBody())
+    sent = msgspec.to_builtins(to_asked(Acceptance(message=message, key=key), has_body=False))
+    assert (sent["key"], sent["other_key"], sent["is_other_shared"]) == ("1.10", "1.1", True)
+    assert msgspec.convert(sent, AskedKeys).as_acceptance().key == key
+
+
 async def test_a_declared_code_takes_the_key_of_its_number_only_with_the_same_body(tmp_path: Path) -> None:
     async def look_up(bus: Bus, payload: bytes) -> object:
         message = NewMessage(uid="new", made="source", route="orders", accepted_at=0.0, body=NewBody(data=b""))
-        declared = Acceptance(message=message, key=f"{key}0", other_key=SharedKey(key), payload=payload)
+        declared = Acceptance(message=message, key=FilledKey(f"{key}0", key, is_former_shared=True), payload=payload)
         [found] = await bus.cluster.other_stores.look_up([declared])
         return found.elsewhere
 

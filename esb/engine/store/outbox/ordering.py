@@ -132,7 +132,7 @@ def list_followers(db: sqlite3.Connection, head: StoredDelivery, limit: int) -> 
 
 def has_earlier(db: sqlite3.Connection, delivery: NewDelivery, number: int) -> bool:
     """Whether the line of a delivery that is not stored has one that was planned before it, so has a lower `number`."""
-    keys = [key for key in (delivery.order_key, delivery.former_order_key) if key is not None]
+    keys = delivery.order_spellings
     return any(db.execute(_EARLIER, (delivery.target, index_of(db, key), number)).fetchone() for key in keys)
 
 

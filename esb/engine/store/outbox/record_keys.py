@@ -71,7 +71,7 @@ class Write(NamedTuple):
     """Set where not all columns are known, so that only a delivery of this route surely overwrites them."""
     line: str = ""
     """The value of the target's own `order_by`. Another detail in another line is another record."""
-    former_key: str = ""
+    order_key: str = ""
     """An order key that is not the `key`. Deliveries that cannot be read by this configuration are known by it."""
     content: str = ""
     """A digest of all that is written. Empty where that is not known."""
@@ -173,7 +173,7 @@ class TargetRecords:
                 key=ANY_KEY,
                 age=age,
                 line="" if line == ANY_KEY else line,
-                former_key="" if unread.key == ANY_KEY else unread.key,
+                order_key="" if unread.key == ANY_KEY else unread.key,
                 content="" if whole is None else _digest_content(self._spell_values(values), whole),
             )
             with suppress(EsbError, OSError):
@@ -272,7 +272,7 @@ class TargetRecords:
             detail=repr([(name.lower(), key_of(cells[name])) for name in names]),
             columns=columns,
             line=blank.line,
-            former_key=blank.former_key,
+            order_key=blank.order_key,
             content=_digest_content(placeholders, repr(sorted(cells.items())).encode()),
             row=row if columns else b"",
         )

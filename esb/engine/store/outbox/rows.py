@@ -34,6 +34,7 @@ from esb.errors import StoreCorrupt
 from esb.message.delivery_marks import UNREADABLE_KEY
 from esb.message.header_texts import header_text, header_texts
 from esb.message.refusal_words import cause_mark, without_words
+from esb.message.values.filled_key import FilledKey
 from esb.plugin.remote_steps import ROUTE_PREFIX, Answer
 from esb.plugin.targets import Reply
 
@@ -111,12 +112,10 @@ class HandoverKey(NamedTuple):
     uid: str
     route: str
     caller: str
-    key: str
+    key: FilledKey
     lifetime_s: float
     payload: bytes
     duplicate: DuplicatePolicy
-    former_key: str | None = None
-    """The former spelling of the key."""
 
 
 ReplyNotice = tuple[int, Answer | None, str]
@@ -280,7 +279,7 @@ def add_messages(
             add_messages(pending_write, message.made_messages, numbers, now, parent=row, root=root or row)
 
 
-def _handover_key(message: NewMessage, key: str) -> HandoverKey:
+def _handover_key(message: NewMessage, key: FilledKey) -> HandoverKey:
     payload = message.body.sha256 or hashlib.sha256(message.body.data or b"").digest()
     return HandoverKey(
         uid=message.uid,
@@ -290,7 +289,6 @@ def _handover_key(message: NewMessage, key: str) -> HandoverKey:
         lifetime_s=message.once_for,
         payload=payload,
         duplicate=message.duplicate,
-        former_key=message.former_once,
     )
 
 

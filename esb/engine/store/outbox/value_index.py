@@ -499,7 +499,7 @@ def keys_of(write: Write) -> Iterable[str]:
     """Returns the keys under which the index of newest values may have a later write to the same record."""
     if write.key == NO_KEY and write.scope == ANY_KEY:
         return ()
-    return dict.fromkeys(filter(None, (write.key, write.former_key, write.scope, ANY_KEY)))
+    return dict.fromkeys(filter(None, (write.key, write.order_key, write.scope, ANY_KEY)))
 
 
 def _list_forms(db: sqlite3.Connection, keys: Iterable[str]) -> str:

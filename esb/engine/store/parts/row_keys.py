@@ -22,7 +22,7 @@ def find_known(db: sqlite3.Connection, scope: str, keys: Sequence[PartKey | None
     """
     if select_value(db, "SELECT 1 FROM keyring LIMIT 1"):  # it has the keys of other nodes
         return set(range(len(keys)))
-    spellings = [(at, text) for at, key in enumerate(keys) if key for text in {key.key, key.other_key or key.key}]
+    spellings = [(at, text) for at, key in enumerate(keys) if key for text in key.spellings]
     if not spellings:
         return set()
     names = stored_names(db, [(scope, str(text)) for _, text in spellings])
@@ -41,7 +41,7 @@ def save_new(transaction: Transaction, scope: str, keys: Mapping[str, PartKey]) 
     db = transaction.db
     if find_known(db, scope, list(keys.values())):
         raise StoreError("another message has taken the key of a row while its split was saved")
-    names = stored_names(db, [(scope, key.key) for key in keys.values()])
+    names = stored_names(db, [(scope, key.text) for key in keys.values()])
     entries = [
         (*name, key.payload, uid, None, transaction.now + key.lifetime_s, "open")
         for name, (uid, key) in zip(names, keys.items(), strict=True)

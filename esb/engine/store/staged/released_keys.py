@@ -10,9 +10,8 @@ from msgspec.structs import replace
 from esb.engine.store.encryption.key_names import stored_name
 from esb.engine.store.outbox.handed_over import KEY_PENDING
 from esb.engine.store.outbox.idempotency.body_comparison import is_same_json, stored_body
-from esb.engine.store.outbox.idempotency.ledger import find_entry, key_scope, save_key
+from esb.engine.store.outbox.idempotency.ledger import find_entry, key_scope, save_key, stored_spelling
 from esb.engine.store.outbox.idempotency.pending_edits import DUPLICATE_STATES
-from esb.engine.store.outbox.idempotency.registration import with_stored_spelling
 from esb.engine.store.outbox.rows import HAS_RECIPIENTS, marking_damage
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import Original
@@ -54,8 +53,10 @@ def claim_key(transaction: Transaction, claim: KeyClaim) -> KeyHolder | None:
     A message that has ended without any effect loses its key. A claim can be repeated after a crash.
     """
     db = transaction.db
-    key = with_stored_spelling(transaction, claim.as_acceptance()).key
-    name = (key_scope(claim.route, claim.caller), str(key))
+    key = claim.read_key()
+    assert key is not None
+    scope = key_scope(claim.route, claim.caller)
+    name = (scope, stored_spelling(transaction, scope, key, claim.body.sha256))
     found = find_entry(transaction, name)
     if found is not None and (found.message == claim.uid or claim.may_repeat):
         return None

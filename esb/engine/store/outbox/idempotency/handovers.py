@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 
-from esb.engine.store.outbox.idempotency.ledger import ScopedKey, find_entry, key_scope, save_key, stored_payload
+from esb.engine.store.outbox.idempotency.ledger import find_entry, key_scope, save_key, stored_spelling
 from esb.engine.store.outbox.idempotency.pending_edits import (
     DUPLICATE_STATES,
     ID_CELL,
@@ -17,7 +17,6 @@ from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import Original
 from esb.engine.store.sqlite import uid_index
 from esb.message.ids import derived_uid
-from esb.message.values.value_rules import SharedKey
 
 
 def register_handovers(transaction: Transaction, pending_writes: Sequence[PendingWrite]) -> Mapping[int, str]:
@@ -43,11 +42,12 @@ def _register_handover(
     position = find_message(pending_write, UID_CELL, handover.uid)
     if position is None:
         return  # it was removed with the message that would have handed it on
-    name = _handover_name(transaction, handover)
+    scope = key_scope(handover.route, handover.caller)
+    name = (scope, stored_spelling(transaction, scope, handover.key, handover.payload))
     entry = find_entry(transaction, name)
     is_duplicate = entry is not None and entry.sha256 == handover.payload
     if is_duplicate and handover.duplicate == "answer":
-        reason = f"duplicate: route {handover.route} has the key {handover.key!r:.80} already"
+        reason = f"duplicate: route {handover.route} has the key {handover.key.text!r:.80} already"
         remove_message(transaction, pending_write, position, reason=reason, notes=notes)
         return
     row = pending_write.messages[position][ID_CELL]
@@ -58,7 +58,7 @@ def _register_handover(
     if entry is None:
         save_key(transaction, name, payload=handover.payload, uid=uid, lifetime_s=handover.lifetime_s)
         return
-    first_use = f"message {entry.message} had the key {handover.key!r:.80} first"
+    first_use = f"message {entry.message} had the key {handover.key.text!r:.80} first"
     if is_duplicate:
         state = DUPLICATE_STATES[handover.duplicate]
         end_message(
@@ -68,17 +68,3 @@ def _register_handover(
         reason = f"conflict with another body: {first_use}"
         end_message(transaction, pending_write, position, state="quarantined", reason=reason, cause="conflict")
         pending_write.originals += ((row, Original(entry.row, is_conflict=True)),)
-
-
-def _handover_name(transaction: Transaction, handover: HandoverKey) -> ScopedKey:
-    """Returns the scope and the idempotency key under which a message for another route is deduplicated.
-
-    If the store has the key in its former spelling, that spelling is used.
-    """
-    scope = key_scope(handover.route, handover.caller)
-    if handover.former_key is not None:
-        payload = stored_payload(transaction, (scope, handover.former_key))
-        is_shared = type(handover.former_key) is SharedKey
-        if payload == handover.payload or (payload is not None and not is_shared):
-            return scope, str(handover.former_key)
-    return scope, handover.key

@@ -12,6 +12,7 @@ from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite.bulk_insert import MAX_STATEMENT_ROWS, BulkInsert, padded_values, values_clause
 from esb.engine.store.sqlite.selects import Columns, select_value
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID, row_of
+from esb.message.values.filled_key import FilledKey
 
 SENDER_SCOPE: Final = "sent:"
 IS_KEY = f"scope <> '{SOURCE_ID_SCOPE}'"
@@ -90,6 +91,19 @@ def stored_payload(transaction: Transaction, name: ScopedKey) -> bytes | None:
             if not transaction.is_expired(expires):
                 return bytes(payload or b"")
     return None
+
+
+def stored_spelling(transaction: Transaction, scope: str, key: FilledKey, payload: bytes) -> str:
+    """Returns the former spelling of an idempotency key if the store has that, and else its text.
+
+    The number `1.10` gives the key `1.1`, but an earlier release may have stored `1.10`. A shared spelling can also be
+    the key of another message, so it counts only if that had the same `payload`.
+    """
+    if key.former is None:
+        return key.text
+    stored = stored_payload(transaction, (scope, key.former))
+    is_own = stored is not None and (stored == payload or not key.is_former_shared)
+    return str(key.former) if is_own else key.text
 
 
 def find_known_keys(transaction: Transaction, keys: Sequence[ScopedKey]) -> set[ScopedKey]:

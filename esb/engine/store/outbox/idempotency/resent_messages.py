@@ -17,6 +17,7 @@ from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import Stored
 from esb.errors import Conflict
 from esb.message.ids import derived_uid
+from esb.message.values.filled_key import FilledKey
 
 _REASON: Final = (
     "possible duplicate: it equals {first} except for the time in its header. "
@@ -35,14 +36,16 @@ def admit_if_resent(transaction: Transaction, pending_write: PendingWrite) -> bo
     if acceptance is None or acceptance.exact_key is None or not isinstance(pending_write.outcome, Conflict):
         return False
     message = acceptance.message
+    exact_key = acceptance.exact_key
     content_key = acceptance.content_key
     if content_key is None:
-        first = find_entry(transaction, (key_scope(message.route, message.caller), acceptance.key or ""))
+        key = "" if acceptance.key is None else acceptance.key.text
+        first = find_entry(transaction, (key_scope(message.route, message.caller), key))
     else:
         first = find_entry(transaction, (sender_key_scope(message.route, message.caller), content_key))
         if first is None:
             return False
-    uid = derived_uid(message.uid, "resent", acceptance.exact_key, repr(message.accepted_at))
+    uid = derived_uid(message.uid, "resent", exact_key, repr(message.accepted_at))
     set_uid(pending_write, position=0, uid=uid)
     acceptance = replace(acceptance, message=replace(message, uid=uid), elsewhere=None)
     cells = MESSAGE_CELLS.read(pending_write.messages[0])
@@ -55,7 +58,7 @@ def admit_if_resent(transaction: Transaction, pending_write: PendingWrite) -> bo
     earlier = None if first is None else Stored(uid=first.message, duplicate=True, state=first.state)
     reason = _REASON.format(first="an earlier message" if earlier is None else f"message {earlier.uid}")
     end_message(transaction, pending_write, position=0, state="quarantined", reason=reason, cause="returned")
-    pending_write.acceptance = replace(acceptance, key=acceptance.exact_key, other_key=None, content_key=None)
+    pending_write.acceptance = replace(acceptance, key=FilledKey(exact_key), content_key=None)
     pending_write.outcome = Stored(
         uid=uid, is_own_message=True, state="quarantined", message=cells.id, resembles=earlier
     )
