@@ -30,7 +30,7 @@ from support.servers.sshd import Sshd, running_sshd  # noqa: E402
 from support.waiting import until  # noqa: E402
 
 BASELINE = "643adb00"
-ROUTES = {"file": 90, "sql": 60, "amqp": 60, "http": 60, "sftp": 30}
+ROUTES = frozendict({"file": 90, "sql": 60, "amqp": 60, "http": 60, "sftp": 30})
 """The number of routes with each source."""
 TARGETS = {"file": "http", "sql": "amqp", "amqp": "sql", "http": "file", "sftp": "file"}
 BODIES = [b'{"id": %d}' % number for number in range(10)]

@@ -20,7 +20,7 @@ from sink import free_port, nginx
 from esb import Unavailable
 
 PAGE = Path(__file__).resolve().parents[1] / "docs" / "tasks" / "jobs" / "pass-a-request-on.md"
-BODIES = {"GET": b"", "POST": b'{"text": "%b"}' % (b"x" * 1000)}
+BODIES = frozendict({"GET": b"", "POST": b'{"text": "%b"}' % (b"x" * 1000)})
 START_TIMEOUT_S = 60
 
 

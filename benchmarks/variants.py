@@ -62,8 +62,8 @@ def with_encryption() -> Variant:
 
 
 PLAIN = Variant()
-VARIANTS: Mapping[str, Callable[[], Variant]] = {
-    "encrypt": with_encryption,
-    "jwt": with_jwt,
-    "limits": with_limits,
-}
+VARIANTS: Mapping[str, Callable[[], Variant]] = frozendict(
+    encrypt=with_encryption,
+    jwt=with_jwt,
+    limits=with_limits,
+)

@@ -77,7 +77,7 @@ ON_DEMAND: Final = {
 """Plugins that are imported when one of their components is used. Any other is imported at every start, which a plugin
 with functions for expressions needs."""
 
-FILE_READERS: Final = {".yaml": "formats.yaml", ".yml": "formats.yaml"}
+FILE_READERS: Final = frozendict({".yaml": "formats.yaml", ".yml": "formats.yaml"})
 """Plugins whose `read_file` reads files of the configuration, such as contracts, before any component can be opened."""
 
 WSDL_READER: Final = "adapters.soap.schemas"
@@ -89,5 +89,5 @@ SQL_NAMES: Final = "adapters.sql.names"
 LOOKUP_READER: Final = "adapters.sql.lookups"
 """The module whose component `LOOKUP` reads the rows of lookups from databases."""
 
-TABLE_READERS: Final = {".xlsx": ("formats.xlsx", "xlsx"), ".xlsm": ("formats.xlsx", "xlsx")}
+TABLE_READERS: Final = frozendict({".xlsx": ("formats.xlsx", "xlsx"), ".xlsm": ("formats.xlsx", "xlsx")})
 """Plugins whose `read_table` reads lookups and decision tables, each with the extra that it needs."""

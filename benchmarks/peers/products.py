@@ -22,13 +22,13 @@ RETAIN = 'retain = { body = "2s", journey = "4s" }'
 LONG_RETAIN = 'retain = { body = "365d", journey = "365d" }'
 USUAL_JOBS = tuple(name for name in JOBS if name != FULL_STORE.name)
 ID_COLUMN = "delivery_id text UNIQUE"
-KEEP_PLACES = {
-    "from_queue": 'queue = "orders"',
-    "from_file": 'split = "rows"',
-    "lookup": '"from:route:prices"',
-    "lookup_direct": '"from:prices"',
-    "passed_request": '"from:old"',
-}
+KEEP_PLACES = frozendict(
+    from_queue='queue = "orders"',
+    from_file='split = "rows"',
+    lookup='"from:route:prices"',
+    lookup_direct='"from:prices"',
+    passed_request='"from:old"',
+)
 """The text of a job's table that `keep` may follow."""
 SALE_MAP = """[map.sale]
 id = 'int(body.id)'

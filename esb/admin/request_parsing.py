@@ -26,14 +26,14 @@ ONLY_ROUTES: Final = "only_routes"
 WITHHELD: Final = "payloads_withheld"
 """The field in which a limited response says that it has no payloads."""
 
-SELECTION_OPTIONS: Final = {
-    "route": "--route",
-    "target": "--target",
-    "group": "--group",
-    "since": "--since",
-    "until": "--until",
-    "table": "--config-hash",
-}
+SELECTION_OPTIONS: Final = frozendict(
+    route="--route",
+    target="--target",
+    group="--group",
+    since="--since",
+    until="--until",
+    table="--config-hash",
+)
 """The fields of a request that are options of a command too."""
 
 

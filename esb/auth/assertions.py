@@ -30,7 +30,7 @@ BACKDATED_S: Final = 10
 LIFETIME_S: Final = 180
 """Salesforce takes three minutes at most, SMART on FHIR five."""
 
-_BY_CURVE: Final = {"P-256": "ES256", "P-384": "ES384", "P-521": "ES512"}
+_BY_CURVE: Final = frozendict({"P-256": "ES256", "P-384": "ES384", "P-521": "ES512"})
 
 
 class SigningKey(Struct, frozen=True):

@@ -35,8 +35,8 @@ FIELDS: Final = {
     "event": "event.code",
     "code": "error.code",
 }
-_SUBJECTS: Final = {"route": "esb.route", "target": "esb.target", "message": "esb.message_id"}
-_KINDS: Final[Mapping[str, PartKind]] = {"esb.route": "route", "esb.target": "target"}
+_SUBJECTS: Final = frozendict({"route": "esb.route", "target": "esb.target", "message": "esb.message_id"})
+_KINDS: Final[Mapping[str, PartKind]] = frozendict({"esb.route": "route", "esb.target": "target"})
 _PLACEHOLDER: Final = re.compile(r"%%|(?:\b(route|target|message) )?%")
 _COMPONENT: Final = re.compile(r"(route|target)[. ]([^. ]+)")
 _TRACEPARENT: Final = re.compile(r"[0-9a-f]{2}-([0-9a-f]{32})-([0-9a-f]{16})-")

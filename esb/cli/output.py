@@ -158,11 +158,11 @@ def print_other_nodes(others: Sequence[str], command: str) -> None:
 
 _COLOUR_OF_KIND: Mapping[str, str] = {"case": "green", "delivery": "green", "route": "green", "parts": "green"}
 
-_DUPLICATE_NOTES: Mapping[str, str] = {
-    "answer": "",
-    "drop": "; a duplicate is dropped",
-    "park": "; a duplicate is parked",
-}
+_DUPLICATE_NOTES: Mapping[str, str] = frozendict(
+    answer="",
+    drop="; a duplicate is dropped",
+    park="; a duplicate is parked",
+)
 
 
 def print_explanation(response: ExplanationJson) -> None:

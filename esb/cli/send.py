@@ -27,7 +27,7 @@ lazy from esb.testing.config_tests import dry_run_message
 START_TIMEOUT_S = 15.0
 """How long to wait for a bus that is starting: `esb run &` and `esb send` may be typed in one line."""
 
-STATE_NAMES = {"unmatched": "parked"}
+STATE_NAMES = frozendict({"unmatched": "parked"})
 """The displayed names of message states, where they differ from the stored ones."""
 NO_RESPONSES = (
     "a dry run calls no other system, so the steps got no response. To try a response, write a [[test]] with answers"

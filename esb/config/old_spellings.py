@@ -7,9 +7,9 @@ from typing import Final
 
 OLD_COMMANDS: Final = ("dead", "parked", "quarantine")
 """The commands for one kind of held items."""
-OLD_OPTIONS: Final = {("messages", "--table"): "--config-hash"}
+OLD_OPTIONS: Final = frozendict({("messages", "--table"): "--config-hash"})
 """The new options, by the command and the old option."""
-OLD_VARIABLES: Final = {"ESB_TABLE": "ESB_CONFIG"}
+OLD_VARIABLES: Final = frozendict({"ESB_TABLE": "ESB_CONFIG"})
 OLD_ADDRESSES: Final = {
     "/replay": "POST /replays",
     "/deliveries": "GET /messages/{id}",

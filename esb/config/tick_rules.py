@@ -26,15 +26,15 @@ NEXT_TICK: Final = "next_scheduled"
 """The field of `source` by which a source declares that it makes the same message again, and when."""
 
 Input = Literal["time", "body", "variables"]
-_INPUT_OF_NAME: Final[dict[str, Input]] = {
-    "now": "time",
-    "today": "time",
-    "source": "time",
-    "body": "body",
-    "raw": "body",
-    "local": "variables",
-    "header": "variables",
-}
+_INPUT_OF_NAME: Final[frozendict[str, Input]] = frozendict(
+    now="time",
+    today="time",
+    source="time",
+    body="body",
+    raw="body",
+    local="variables",
+    header="variables",
+)
 
 
 class TickRule(Struct, frozen=True):

@@ -15,7 +15,7 @@ from esb.engine.store.outbox.rows import fingerprint
 MAX_CAUSE_CHARS: Final = 95
 """Less than a fingerprint has, so that no cause ends within a word."""
 _LIST_INDEX: Final = re.compile(r"\[\d+\]")
-_STATE_WORDS: Final = {"unmatched": "parked", "dead": "kept as a dead letter"}
+_STATE_WORDS: Final = frozendict({"unmatched": "parked", "dead": "kept as a dead letter"})
 
 
 class Destination(Struct, frozen=True):

@@ -13,7 +13,7 @@ _NUMBER: Final = re.compile(r"[-+\u2212]?[0-9.,'’ \u00a0\u202f]*[0-9]-?")
 """A declared mark also reads `5+`, `5,` and `4,01E+12`, which are rarely the whole value."""
 _DAYS: Final = ("%d.%m.%Y", "%Y/%m/%d", "%d %b %Y", "%d-%b-%Y", "%b %d, %Y", "%d %B %Y", "%B %d, %Y")
 """`15/01/2027` is left out: its sender's files would be read on some days of a month, and refused on the others."""
-_CLOCKS: Final = {1: " %H:%M", 2: " %H:%M:%S"}
+_CLOCKS: Final = frozendict({1: " %H:%M", 2: " %H:%M:%S"})
 """The formats of a time, by its number of colons."""
 
 

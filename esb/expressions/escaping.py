@@ -14,10 +14,10 @@ from esb.expressions.values import Optional, describe_value
 from esb.message.values.written_values import refuse_misread_numbers
 from esb.message.xml.element_text import element_text
 
-_FORBIDDEN = {"header": "\r\n\0", "file": "/\\\0", "topic": "/+#\0"}
+_FORBIDDEN = frozendict({"header": "\r\n\0", "file": "/\\\0", "topic": "/+#\0"})
 _READ_BY_PROGRAMS = ("url", "header", "json", "filter")
 """Places whose receiver may read a number. A name or a key is only compared."""
-_PLACES = {"header": "a header", "file": "a file's name", "topic": "one level of a topic"}
+_PLACES = frozendict({"header": "a header", "file": "a file's name", "topic": "one level of a topic"})
 _ESCAPED_BYTE = re.compile(r"\\x[89a-f][0-9a-f]")
 """The form in which a source gives a byte of a name that is not UTF-8."""
 

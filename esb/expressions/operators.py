@@ -346,7 +346,7 @@ def find(container: Mapping[Any, Any], key: Any) -> Any:
     return next((value for known, value in container.items() if known == key and (type(known) is bool) is flag), ABSENT)
 
 
-ORDER_FUNCTIONS: Final[Mapping[str, Callable[[Any, Any], bool]]] = {"<": lt, "<=": le, ">": gt, ">=": ge}
+ORDER_FUNCTIONS: Final[Mapping[str, Callable[[Any, Any], bool]]] = frozendict({"<": lt, "<=": le, ">": gt, ">=": ge})
 
 
 def compare(left: Any, right: Any, operator: str) -> bool:

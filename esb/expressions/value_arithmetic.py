@@ -27,7 +27,7 @@ CEL_FUNCTIONS: Final = {
     "/": operators.divide,
     "%": operators.modulo,
 }
-_OF_INTS: Final = {"+": add_ints, "-": sub, "*": mul}
+_OF_INTS: Final = frozendict({"+": add_ints, "-": sub, "*": mul})
 
 
 def _calculation(operator: str) -> Calculation:
@@ -71,7 +71,7 @@ def _operand(scope: Any, value: Any, place: int) -> Any:
     return int(value) if is_number(value) else value
 
 
-CALCULATIONS: Final = {operator: _calculation(operator) for operator in CEL_FUNCTIONS}
+CALCULATIONS: Final = frozendict({operator: _calculation(operator) for operator in CEL_FUNCTIONS})
 
 
 def negate_value(scope: Any, value: Any) -> Any:

@@ -285,24 +285,24 @@ _TYPE_NAMES: Final[dict[type, str]] = {
     TypeName: "type",
     Optional: "optional_type",
 }
-TYPE_DESCRIPTIONS: Final = {
-    "int": "an integer",
-    "uint": "an unsigned integer",
-    "double": "a double",
-    "bool": "true or false",
-    "string": "a string",
-    "bytes": "bytes",
-    "list": "a list",
-    "map": "a map",
-    "null_type": "null",
-    "decimal": "a decimal",
-    "timestamp": "a timestamp",
-    "day": "a date",
-    "duration": "a duration",
-    "type": "a type",
-    "optional_type": "an optional",
-    "dyn": "any value",
-}
+TYPE_DESCRIPTIONS: Final = frozendict(
+    int="an integer",
+    uint="an unsigned integer",
+    double="a double",
+    bool="true or false",
+    string="a string",
+    bytes="bytes",
+    list="a list",
+    map="a map",
+    null_type="null",
+    decimal="a decimal",
+    timestamp="a timestamp",
+    day="a date",
+    duration="a duration",
+    type="a type",
+    optional_type="an optional",
+    dyn="any value",
+)
 _PROTOBUF: Final = {"timestamp": "google.protobuf.Timestamp", "duration": "google.protobuf.Duration"}
 TYPE_VALUES: Final = {
     name: TypeName(name)

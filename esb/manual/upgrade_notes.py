@@ -15,7 +15,7 @@ from esb.manual.sections import CONDITION, split_sections, strip_markup
 
 UPGRADE_PAGE: Final = "tasks/upgrade.md"
 FORMAT_1_SECTION: Final = "From format 1"
-FIRST_VERSIONS: Final = {11: "0.1", 16: "0.2", 19: "0.3", 21: "0.4", 22: "0.5"}
+FIRST_VERSIONS: Final = frozendict({11: "0.1", 16: "0.2", 19: "0.3", 21: "0.4", 22: "0.5"})
 """The first version that wrote each format. Before 0.8 a store told nothing else about its version."""
 
 _ROW: Final = re.compile(r"^\| (?!if you \||---)(.*?) \| (.*) \|$", re.MULTILINE)
@@ -74,7 +74,7 @@ def _find_otherwise_among_all(config: Config) -> list[str]:
     return [f"route.{route.name}.cases" for route in routes if len(route.cases) > 1 and route.cases[-1].when is None]
 
 
-SEARCHES: Final[Mapping[str, Callable[[Config], list[str]]]] = {"@otherwise": _find_otherwise_among_all}
+SEARCHES: Final[Mapping[str, Callable[[Config], list[str]]]] = frozendict({"@otherwise": _find_otherwise_among_all})
 
 
 def _find_setting(word: str, settings: Sequence[Setting]) -> list[str]:

@@ -68,7 +68,7 @@ class _Sentence(NamedTuple):
     cause: Cause = ""
 
 
-_CAUSES: Final[Mapping[str, Cause]] = {cause: cause for cause in get_args(Cause)}
+_CAUSES: Final[Mapping[str, Cause]] = frozendict({cause: cause for cause in get_args(Cause)})
 _UID: Final = "[0-9a-f-]{36}"
 _POISON: Final = r"poison: the process died \d+ times"
 _REPEATED: Final = ("dropped", "unmatched")

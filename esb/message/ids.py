@@ -9,7 +9,7 @@ from typing import Final
 
 UID_PATTERN: Final = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 DERIVED_UID_PATTERN: Final = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-8[0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}")
-_VARIANTS: Final = {f"{digit:x}": "89ab"[digit & 3] for digit in range(16)}
+_VARIANTS: Final = frozendict({f"{digit:x}": "89ab"[digit & 3] for digit in range(16)})
 _REFILL_COUNT = 4096
 _random_bits: list[int] = []
 

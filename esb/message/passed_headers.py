@@ -36,10 +36,10 @@ HeaderKind = Literal["text", "number", "boolean", "bytes", "escaped bytes", "jso
 
 _CONTROL: Final = re.compile(r"[\0-\x08\n-\x1f]")
 _ESCAPED_BYTE: Final = re.compile(rb"\\x([89a-f][0-9a-f])")
-_FITS: Final = {
-    "number": re.compile(r"[+-]?(?:[0-9]{1,400}(?:\.[0-9]{0,400})?|\.[0-9]{1,400})(?:[eE][+-]?[0-9]{1,4})?").fullmatch,
-    "boolean": re.compile("true|false").fullmatch,
-}
+_FITS: Final = frozendict(
+    number=re.compile(r"[+-]?(?:[0-9]{1,400}(?:\.[0-9]{0,400})?|\.[0-9]{1,400})(?:[eE][+-]?[0-9]{1,4})?").fullmatch,
+    boolean=re.compile("true|false").fullmatch,
+)
 
 
 class HeaderType(Struct, frozen=True):

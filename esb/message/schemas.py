@@ -15,7 +15,7 @@ from msgspec import Struct
 from esb.errors import OptionError
 
 SchemaKind = Literal["AVRO", "JSON", "PROTOBUF"]
-SUFFIX_OF_KIND: Final[Mapping[str, str]] = {"AVRO": ".avsc", "JSON": ".json", "PROTOBUF": ".proto"}
+SUFFIX_OF_KIND: Final[Mapping[str, str]] = frozendict({"AVRO": ".avsc", "JSON": ".json", "PROTOBUF": ".proto"})
 MAX_SCHEMA_BYTES: Final = 1_000_000
 MAX_REFERENCES: Final = 200
 """The most schemas that one schema may refer to, directly or through others."""

@@ -10,7 +10,7 @@ from esb.plugin.component import Component, Kind
 from esb.plugin.validation import HOOK_KINDS, PLUGIN_API_VERSION, Contributions
 
 Key = tuple[Kind, str]
-_HOOK_BY_KIND: Final = {kind: hook for hook, kind in HOOK_KINDS.items()}
+_HOOK_BY_KIND: Final = frozendict({kind: hook for hook, kind in HOOK_KINDS.items()})
 
 
 class Components(Mapping[Key, Component[Any]]):

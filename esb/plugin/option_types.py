@@ -16,31 +16,31 @@ from msgspec import Struct
 from esb.message.dates.date_format import parse_format
 from esb.message.dates.writing import write_date
 
-_DURATION_UNITS_S: Final = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0, "d": 86400.0, "w": 604800.0}
-_SIZE_UNITS: Final = {
-    "B": 1,
-    "kB": 1000,
-    "MB": 1000**2,
-    "GB": 1000**3,
-    "KiB": 1024,
-    "MiB": 1024**2,
-    "GiB": 1024**3,
-}
+_DURATION_UNITS_S: Final = frozendict({"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0, "d": 86400.0, "w": 604800.0})
+_SIZE_UNITS: Final = frozendict(
+    B=1,
+    kB=1000,
+    MB=1000**2,
+    GB=1000**3,
+    KiB=1024,
+    MiB=1024**2,
+    GiB=1024**3,
+)
 _DURATION_PART: Final = re.compile(r"(\d+(?:\.\d+)?)\s*(ms|s|m|h|d|w)\s*")
 _SIZE_TEXT: Final = re.compile(r"(\d+(?:\.\d+)?)\s*(B|kB|MB|GB|KiB|MiB|GiB)")
 _RATE_TEXT: Final = re.compile(r"(\d+(?:\.\d+)?)\s*/\s*(s|m|h|d)")
 _PERCENT_TEXT: Final = re.compile(r"(\d+(?:\.\d+)?)\s*%")
 _LOOSE_DURATION_PART: Final = re.compile(r"\s*(?:and\s+)?(\d+(?:[.,]\d+)?)\s*([^\W\d]+)\.?\s*,?")
 _LOOSE_RATE: Final = re.compile(r"(\d+(?:[.,]\d+)?)\s*(?:/|per|p|a|an)\s*([^\W\d]+)\.?")
-_TIME_WORDS: Final = {
-    "ms": ("ms", "msec", "msecs", "millis", "millisecond", "milliseconds"),
-    "s": ("s", "sec", "secs", "second", "seconds"),
-    "m": ("m", "min", "mins", "minute", "minutes"),
-    "h": ("h", "hr", "hrs", "hour", "hours"),
-    "d": ("d", "day", "days"),
-    "w": ("w", "wk", "wks", "week", "weeks"),
-}
-_TIME_UNITS: Final = {word: unit for unit, words in _TIME_WORDS.items() for word in words}
+_TIME_WORDS: Final = frozendict(
+    ms=("ms", "msec", "msecs", "millis", "millisecond", "milliseconds"),
+    s=("s", "sec", "secs", "second", "seconds"),
+    m=("m", "min", "mins", "minute", "minutes"),
+    h=("h", "hr", "hrs", "hour", "hours"),
+    d=("d", "day", "days"),
+    w=("w", "wk", "wks", "week", "weeks"),
+)
+_TIME_UNITS: Final = frozendict({word: unit for unit, words in _TIME_WORDS.items() for word in words})
 """Units as users type them. Only the short ones are accepted; the error for the others has the right spelling."""
 
 

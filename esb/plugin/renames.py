@@ -8,28 +8,28 @@ from esb.errors import describe, with_hint
 _SERVICES: Final = {"whereabouts": "message_status", "set_aside": "body_reference", "left_behind": "load_body"}
 _EXCLUSION: Final = {"claims": "exclusive_names", "alone": "single_node"}
 
-RENAMED_MEMBERS: Final[Mapping[str, Mapping[str, str]]] = {
-    "AdapterMembers": {"takers": "receiving_members"},
-    "Auth": {"use": "set_token_client", "refused": "invalidate_token"},
-    "Component": {
+RENAMED_MEMBERS: Final[Mapping[str, Mapping[str, str]]] = frozendict(
+    AdapterMembers={"takers": "receiving_members"},
+    Auth={"use": "set_token_client", "refused": "invalidate_token"},
+    Component={
         **_EXCLUSION,
         "closed": "on_closed",
         "gone": "on_removed",
         "harmless": "safe_to_repeat",
         "rivals": "shadow_targets",
     },
-    "Context": {"taken": "accepted_format", **_SERVICES},
-    "Contract": {"found": "find_version"},
-    "DecisionTable": {"fitting": "matching_rules"},
-    "Events": {"taken": "confirm"},
-    "Fold": {"over": "on_timeout", "told": "explain"},
-    "Incoming": {"claim": "source_id"},
-    "PortOptions": _EXCLUSION,
-    "RemoteStep": {"lasts": "reuse_seconds"},
-    "Services": _SERVICES,
-    "Share": {"claim": "new_work_id"},
-    "StepMembers": {"sets_aside": "stores_bodies", "tells": "explain_result", "reads": "fields_read"},
-}
+    Context={"taken": "accepted_format", **_SERVICES},
+    Contract={"found": "find_version"},
+    DecisionTable={"fitting": "matching_rules"},
+    Events={"taken": "confirm"},
+    Fold={"over": "on_timeout", "told": "explain"},
+    Incoming={"claim": "source_id"},
+    PortOptions=_EXCLUSION,
+    RemoteStep={"lasts": "reuse_seconds"},
+    Services=_SERVICES,
+    Share={"claim": "new_work_id"},
+    StepMembers={"sets_aside": "stores_bodies", "tells": "explain_result", "reads": "fields_read"},
+)
 """For each interface: the present name of a member by its former one."""
 
 _BUILT_BY_PLUGINS: Final = ("Component", "Incoming", "Context")

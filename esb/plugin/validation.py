@@ -20,12 +20,12 @@ from esb.plugin.renames import describe_fault
 from esb.plugin.secret_readers import BUILT_IN_SCHEMES, SecretReader
 
 PLUGIN_API_VERSION = 1
-HOOK_KINDS: Mapping[str, Kind] = {
-    "esb_codecs": "codec",
-    "esb_steps": "step",
-    "esb_sources": "source",
-    "esb_targets": "target",
-}
+HOOK_KINDS: Mapping[str, Kind] = frozendict(
+    esb_codecs="codec",
+    esb_steps="step",
+    esb_sources="source",
+    esb_targets="target",
+)
 AUTHENTICATORS_HOOK = "esb_authenticators"
 FUNCTIONS_HOOK = "esb_functions"
 SECRETS_HOOK = "esb_secrets"
@@ -151,12 +151,12 @@ def _check_component(component: Component[Any], kind: Kind, plugin: str) -> None
         )
 
 
-_OPTIONS_NEEDED: Final = {
-    "read": ("codec_options",),
-    "written": ("codec_options",),
-    "parts": ("once", "keys", "keep"),
-    "subscription": ("topic", "start", "begin", "bus"),
-}
+_OPTIONS_NEEDED: Final = frozendict(
+    read=("codec_options",),
+    written=("codec_options",),
+    parts=("once", "keys", "keep"),
+    subscription=("topic", "start", "begin", "bus"),
+)
 """The options that the bus reads of a component with this effect on the body, or with this trait."""
 
 

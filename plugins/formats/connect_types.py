@@ -221,7 +221,7 @@ class ConnectType(msgspec.Struct, frozen=True):
         return cls(partial(read, *settings), partial(write, *settings))
 
 
-_UNITS: Final = {"": 1_000_000, "Micro": 1000, "Nano": 1}
+_UNITS: Final = frozendict({"": 1_000_000, "Micro": 1000, "Nano": 1})
 CONNECT_TYPES: Final[Mapping[str, ConnectType]] = {
     "org.apache.kafka.connect.data.Date": ConnectType(_read_date, _write_date),
     "org.apache.kafka.connect.data.Time": ConnectType.of_ticks(read_time, write_time, _UNITS[""]),

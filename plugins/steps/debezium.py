@@ -15,9 +15,9 @@ from esb import Component, Dropped, Message, MessageError, OptionError, Sample, 
 
 SOURCE_KEY: Final = "change"
 """The operation and the origin of a row are `source.change` in expressions."""
-_ROW_OF_OPERATION: Final = {"c": "after", "r": "after", "u": "after", "d": "before"}
+_ROW_OF_OPERATION: Final = frozendict({"c": "after", "r": "after", "u": "after", "d": "before"})
 _TYPE: Final = re.compile(r"([\w.]++)(?:\((-?[0-9]{1,5})\))?")
-_FULL_NAMES: Final = {name.rpartition(".")[2]: name for name in CONNECT_TYPES}
+_FULL_NAMES: Final = frozendict({name.rpartition(".")[2]: name for name in CONNECT_TYPES})
 """Where Kafka Connect and Debezium have the same name, it means Debezium's type."""
 _DROPPED: Final = (
     ({"ddl"}, "a change of the schema"),

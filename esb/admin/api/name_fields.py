@@ -107,13 +107,13 @@ RouteAndMore = Annotated[str, _in_first_word(show_source)]
 PartAndMore = Annotated[str, _in_first_word(_show_part)]
 """An identity of several words, of which only the first is a name."""
 
-_USUAL_FIELDS: Final[Mapping[str, object]] = {
-    "route": RouteName,
-    "routes": RouteName,
-    "target": TargetName,
-    "targets": TargetName,
-    "component": PartName,
-}
+_USUAL_FIELDS: Final[Mapping[str, object]] = frozendict(
+    route=RouteName,
+    routes=RouteName,
+    target=TargetName,
+    targets=TargetName,
+    component=PartName,
+)
 
 
 class _Shape(Struct, frozen=True):

@@ -55,7 +55,7 @@ IMPACT_WORDS: Mapping[DifferenceKind, str] = {
 }
 """The label of each kind of difference."""
 
-EFFECT_WORDS = {"refuse": "restart needed"}
+EFFECT_WORDS = frozendict({"refuse": "restart needed"})
 """The effects of a change that are printed in other words than `--json` has."""
 
 DEFAULT_LAST = 5000

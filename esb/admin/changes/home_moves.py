@@ -10,12 +10,12 @@ from esb.engine.store.reader import query_store
 from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import ConfigError, Problem
 
-_MEMORY = {
-    "route": "the once keys, order, open groups and known files",
-    "target": "the order and the newest values",
-    "topic": "the order",
-    "line": "the order",
-}
+_MEMORY = frozendict(
+    route="the once keys, order, open groups and known files",
+    target="the order and the newest values",
+    topic="the order",
+    line="the order",
+)
 
 
 def describe_home_moves(before: Config, after: Config) -> list[str]:

@@ -42,10 +42,10 @@ _BUS_KEYS: Final = (
 _ADMIN_KEYS: Final = ("admin", "admin_key", "admin_tls", "admin_hosts")
 _CALLER_KEYS: Final = ("verify", "users")
 _LOGIN_KEYS: Final = ("auth", "user", "password", "login", "host_key")
-_GUARD_KEYS: Final = {
-    "source": (*_LOGIN_KEYS, *_CALLER_KEYS, "scopes", "allow", "tls", "require_tls", "listener"),
-    "target": _LOGIN_KEYS,
-}
+_GUARD_KEYS: Final = frozendict(
+    source=(*_LOGIN_KEYS, *_CALLER_KEYS, "scopes", "allow", "tls", "require_tls", "listener"),
+    target=_LOGIN_KEYS,
+)
 _CALLING: Final = (("target",), ("connection",))
 _PEOPLE_KEYS: Final = ("editors", "approvers")
 _SECTIONS: Final = ("connection", "route", "target", "template", "steps", "lookup", "decision", "notify")

@@ -13,7 +13,7 @@ from esb.engine.bus import Bus
 from esb.engine.store.config_changes import LOOKUP_CHANGE, TABLE_CHANGE, RecordedChange, read_history
 from esb.engine.store.outbox import engine_queries
 
-_SUPERSEDING: Final = {"rollback": "rollback", "promote": "promotion"}
+_SUPERSEDING: Final = frozendict({"rollback": "rollback", "promote": "promotion"})
 """The changes that leave the files on disk as they are, with their nouns."""
 
 

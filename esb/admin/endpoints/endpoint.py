@@ -170,7 +170,7 @@ def _require(item: Parameter) -> bool:
     return False
 
 
-_TYPES: Mapping[str, type] = {"string": str, "boolean": bool, "array": list, "object": dict}
+_TYPES: Mapping[str, type] = frozendict({"string": str, "boolean": bool, "array": list, "object": dict})
 _BASE64 = re.compile(r"[A-Za-z0-9+/]*={0,2}")
 """A repeated group of four letters would take 30 bytes of memory for each byte of an upload."""
 

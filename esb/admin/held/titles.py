@@ -28,10 +28,10 @@ _FIELD_PREFIX: Final = re.compile(r"body\.|map\.[^.]+\.")
 _LACK: Final = re.compile(
     r"(?:(?P<option>\w+): )?\{?body\.(?P<field>[^\s{}]+)\}? (?P<fault>has no value|is missing.*|is empty)"
 )
-_EFFECTS_OF_LACK: Final = {
-    "once": ", so a repeat of the message could not be recognised",
-    "order_by": ", so the place of the message in the order is not known",
-}
+_EFFECTS_OF_LACK: Final = frozendict(
+    once=", so a repeat of the message could not be recognised",
+    order_by=", so the place of the message in the order is not known",
+)
 _VERBS: Final = ("is ", "has ", "does ", "must ")
 
 

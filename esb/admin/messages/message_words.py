@@ -21,15 +21,15 @@ _PAUSE_KINDS: Final = ("table", "probed", "bus", "restore", "person", "connectio
 """The halts whose reason begins with "paused"."""
 MAX_NAMED_IDS = 100
 """Ids in one request for names. They must fit into its address."""
-MADE_WORDS = {
-    "part": "part of",
-    "gathered": "gathered from",
-    "replay": "replay of",
-    "route": "passed on from",
-    "call": "request of",
-    "tap": "copy of",
-    "event": "event of",
-}
+MADE_WORDS = frozendict(
+    part="part of",
+    gathered="gathered from",
+    replay="replay of",
+    route="passed on from",
+    call="request of",
+    tap="copy of",
+    event="event of",
+)
 """Words for each way in which a message is made from another one."""
 
 _DECISION_DETAILS = ("part", "rows", "carry", "raw_json", "leaves", "types", "known_to", "held_in", "xml_losses")

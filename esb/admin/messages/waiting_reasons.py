@@ -164,12 +164,12 @@ _HALTS: Mapping[str, tuple[str, str, str]] = {
 """For each kind: the reason, what to do, and the command to begin with."""
 _BROKER_HALTS = ("queue", "broker")
 """Halts that affect only deliveries which go through the broker."""
-_RETRY_ADVICE: Mapping[str, str] = {
-    "auth": "correct the login of {name}, then run esb waiting now {name}",
-    "throttled": "the target is unavailable or overloaded. To retry at once, run esb waiting now {name}",
-    "unknown": "esb retries with the same id. To retry at once, run esb waiting now {name}",
-    "fault": "fix the plugin of {name}. The log has its traceback",
-}
+_RETRY_ADVICE: Mapping[str, str] = frozendict(
+    auth="correct the login of {name}, then run esb waiting now {name}",
+    throttled="the target is unavailable or overloaded. To retry at once, run esb waiting now {name}",
+    unknown="esb retries with the same id. To retry at once, run esb waiting now {name}",
+    fault="fix the plugin of {name}. The log has its traceback",
+)
 _DEFAULT_ADVICE = "esb waiting now {name} retries at once. To test the target, run esb probe {name}"
 _CLOCK_SET_BACK = "the clock was set back in the meantime"
 _WAIT_FOR_TURN = "nothing to do: it is sent as soon as the target is free"

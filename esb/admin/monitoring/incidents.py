@@ -25,7 +25,7 @@ _INTENDED_HALTS: Final = frozenset({"off", "table", "person", "connection", "win
 UNSHOWN_PROBLEMS: Final = "notices.problems"
 UNSHOWN_INFORMATION: Final = "notices.information"
 """The components of the information that the status has more notices than it shows."""
-STATE_OF_QUEUE: Final = {"dead": "dead", "parked": "parked", "quarantine": "quarantined"}
+STATE_OF_QUEUE: Final = frozendict({"dead": "dead", "parked": "parked", "quarantine": "quarantined"})
 """Kinds of components whose name begins with a route's name."""
 _UNTIL_RESUMED: Final = ". Routes and targets are paused until you run esb resume bus"
 _UNREACHABLE_CODES: Final = frozenset({"D411", "D412", "D413", "D415", "D481"})

@@ -20,10 +20,10 @@ from esb.engine.store.pause_table import read_pauses
 
 HOURS: Final = 24
 MAX_ATTEMPTS: Final = 10
-_BOOKS: Final = {
-    "route": ("messages", tuple(KIND_ENTRIES.values()), ("quarantined", "unmatched", "dead", "expired")),
-    "target": ("deliveries", PLANNED_ENTRIES[:1], ("dead", "expired")),
-}
+_BOOKS: Final = frozendict(
+    route=("messages", tuple(KIND_ENTRIES.values()), ("quarantined", "unmatched", "dead", "expired")),
+    target=("deliveries", PLANNED_ENTRIES[:1], ("dead", "expired")),
+)
 """For each scope: its book, its entries for accepted items, and its entries for failed ones."""
 
 

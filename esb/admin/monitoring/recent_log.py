@@ -17,7 +17,7 @@ from esb.admin.serializers import format_time
 from esb.engine.routing.purpose import is_live_record
 from esb.redaction import one_line
 
-LEVELS: Final = {"info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
+LEVELS: Final = frozendict({"info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR})
 MAX_LINES: Final = 300
 """Lines of each level that are kept, so that many harmless lines do not displace an error."""
 MAX_STORED_CHARS = 4000

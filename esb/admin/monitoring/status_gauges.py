@@ -14,11 +14,11 @@ from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
 from esb.admin.monitoring.source_lag import SourceLag
 from esb.redaction import printable
 
-_HELD: Final = {
-    "quarantine": ("esb_quarantined_messages", "Messages in quarantine"),
-    "parked": ("esb_parked_messages", "Messages that no case has matched"),
-    "dead": ("esb_dead_messages", "Messages that failed before any delivery"),
-}
+_HELD: Final = frozendict(
+    quarantine=("esb_quarantined_messages", "Messages in quarantine"),
+    parked=("esb_parked_messages", "Messages that no case has matched"),
+    dead=("esb_dead_messages", "Messages that failed before any delivery"),
+)
 
 
 def gauge(name: str, about: str, labels: Sequence[str], samples: Iterable[tuple[tuple[str, ...], float]]) -> Metric:

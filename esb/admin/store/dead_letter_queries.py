@@ -160,10 +160,10 @@ class DeadLetterRecord(Struct, frozen=True, kw_only=True):
 
 _HELD_DELIVERY = "FROM held h WHERE h.id = d.id AND h.target = d.target"
 _HELD_MESSAGE = "FROM held h WHERE h.id = m.id AND h.target = ''"
-_NAMES = {
-    "d": f"m.route || '/' || d.target || '/' || coalesce((SELECT {opened('h.fingerprint')} {_HELD_DELIVERY}), '')",
-    "m": f"m.route || '/' || coalesce((SELECT {opened('h.fingerprint')} {_HELD_MESSAGE}), '')",
-}
+_NAMES = frozendict(
+    d=f"m.route || '/' || d.target || '/' || coalesce((SELECT {opened('h.fingerprint')} {_HELD_DELIVERY}), '')",
+    m=f"m.route || '/' || coalesce((SELECT {opened('h.fingerprint')} {_HELD_MESSAGE}), '')",
+)
 """The names of groups: similar errors within a route, and for deliveries at one target."""
 # The first terms repeat the condition of the index: SQLite does not see by itself that it covers one state.
 _HELD_DELIVERIES = """FROM delivery d INDEXED BY delivery_held JOIN message m ON m.id = d.message
@@ -187,12 +187,12 @@ _ONE_MESSAGE = f"{_MESSAGE} FROM message m LEFT JOIN body b ON b.id = m.body WHE
 _EXAMPLE_DELIVERY = f"""SELECT {DELIVERY_CAUSE}, d.maybe_sent, m.uid, d.target, d.nr, d.round
 FROM delivery d JOIN message m ON m.id = d.message WHERE d.id = ?"""
 _EXAMPLE_MESSAGE = f"SELECT {MESSAGE_CAUSE}, m.uid, m.trace FROM message m WHERE m.id = ?"
-_TERMS = {
-    "fingerprint": "{name} = :fingerprint",
-    "route": "m.route = :route",
-    "since": "m.accepted_at >= :since",
-    "until": "m.accepted_at < :until",
-}
+_TERMS = frozendict(
+    fingerprint="{name} = :fingerprint",
+    route="m.route = :route",
+    since="m.accepted_at >= :since",
+    until="m.accepted_at < :until",
+)
 _DELIVERY_GROUPS = f"""SELECT {_NAMES["d"]}, m.route, d.target, d.state, max({opened("d.error")}), count(*),
 min(m.accepted_at), max(m.accepted_at), max(d.id), sum((SELECT h.is_outdated {_HELD_DELIVERY}))
 {_HELD_DELIVERIES}"""

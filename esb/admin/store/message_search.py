@@ -38,16 +38,16 @@ _STEPS_PER_CHECK = 1_000_000
 _SEALED_STEPS_PER_CHECK = 1000
 """In an encrypted store each decrypted value waits for that lock too."""
 
-_DELIVERY_STATES: Final[Mapping[str, str]] = {
-    "open": "'due', 'forwarded', 'parked'",
-    "done": "'delivered'",
-    "held": "'dead', 'parked'",
-    "dead": "'dead'",
-    "parked": "'parked'",
-    "expired": "'expired'",
-    "dropped": "'dropped'",
-    "superseded": "'superseded'",
-}
+_DELIVERY_STATES: Final[Mapping[str, str]] = frozendict(
+    open="'due', 'forwarded', 'parked'",
+    done="'delivered'",
+    held="'dead', 'parked'",
+    dead="'dead'",
+    parked="'parked'",
+    expired="'expired'",
+    dropped="'dropped'",
+    superseded="'superseded'",
+)
 """The states of a delivery that a state means beside a target."""
 _ORDER = "ORDER BY m.accepted_at DESC, m.id DESC"
 _HELD = "d.state IN ('dead', 'parked') AND d.state = :state"

@@ -7,23 +7,23 @@ from typing import Any, Final
 from msgspec import Struct
 
 _NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
-_PRIMITIVE: Final[Mapping[str, Mapping[str, Any]]] = {
-    "null": {"type": "null"},
-    "boolean": {"type": "boolean"},
-    "int": {"type": "integer", "minimum": -(2**31), "maximum": 2**31 - 1},
-    "long": {"type": "integer", "minimum": -(2**63), "maximum": 2**63 - 1},
-    "float": {"type": "number"},
-    "double": {"type": "number"},
-    "bytes": {"type": "string"},
-    "string": {"type": "string"},
-}
-_PROMOTIONS: Final[Mapping[str, frozenset[str]]] = {
-    "int": frozenset({"long", "float", "double"}),
-    "long": frozenset({"float", "double"}),
-    "float": frozenset({"double"}),
-    "string": frozenset({"bytes"}),
-    "bytes": frozenset({"string"}),
-}
+_PRIMITIVE: Final[Mapping[str, Mapping[str, Any]]] = frozendict(
+    null={"type": "null"},
+    boolean={"type": "boolean"},
+    int={"type": "integer", "minimum": -(2**31), "maximum": 2**31 - 1},
+    long={"type": "integer", "minimum": -(2**63), "maximum": 2**63 - 1},
+    float={"type": "number"},
+    double={"type": "number"},
+    bytes={"type": "string"},
+    string={"type": "string"},
+)
+_PROMOTIONS: Final[Mapping[str, frozenset[str]]] = frozendict(
+    int=frozenset({"long", "float", "double"}),
+    long=frozenset({"float", "double"}),
+    float=frozenset({"double"}),
+    string=frozenset({"bytes"}),
+    bytes=frozenset({"string"}),
+)
 """For each type of the writer, the other types that a reader can read it as."""
 _MAX_DEPTH: Final = 30
 _CONNECT_PACKAGES: Final = ("io.debezium.", "org.apache.kafka.connect.data.")

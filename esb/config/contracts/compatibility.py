@@ -38,20 +38,20 @@ class InnerSchemas(Struct, frozen=True):
 
 _TEXT_FORMATS: Final = ("date", "time", "date-time")
 """Types that are texts in a certain format."""
-_LIMITS: Final[Mapping[str, tuple[Callable[[Any, Any], bool], str]]] = {
-    "minimum": (operator.lt, "is {new} or more"),
-    "exclusiveMinimum": (operator.lt, "is more than {new}"),
-    "minLength": (operator.lt, "has {new} characters or more"),
-    "minItems": (operator.lt, "has {new} items or more"),
-    "minProperties": (operator.lt, "has {new} fields or more"),
-    "maximum": (operator.gt, "is {new} or less"),
-    "exclusiveMaximum": (operator.gt, "is less than {new}"),
-    "maxLength": (operator.gt, "has {new} characters at most"),
-    "maxItems": (operator.gt, "occurs {new} times at most"),
-    "maxProperties": (operator.gt, "has {new} fields at most"),
-    "totalDigits": (operator.gt, "has {new} digits at most"),
-    "fractionDigits": (operator.gt, "has {new} digits after the point at most"),
-}
+_LIMITS: Final[Mapping[str, tuple[Callable[[Any, Any], bool], str]]] = frozendict(
+    minimum=(operator.lt, "is {new} or more"),
+    exclusiveMinimum=(operator.lt, "is more than {new}"),
+    minLength=(operator.lt, "has {new} characters or more"),
+    minItems=(operator.lt, "has {new} items or more"),
+    minProperties=(operator.lt, "has {new} fields or more"),
+    maximum=(operator.gt, "is {new} or less"),
+    exclusiveMaximum=(operator.gt, "is less than {new}"),
+    maxLength=(operator.gt, "has {new} characters at most"),
+    maxItems=(operator.gt, "occurs {new} times at most"),
+    maxProperties=(operator.gt, "has {new} fields at most"),
+    totalDigits=(operator.gt, "has {new} digits at most"),
+    fractionDigits=(operator.gt, "has {new} digits after the point at most"),
+)
 """For each limit: the test whether the new value is stricter than the old one, and the message."""
 OF_FIELDS: Final = ("required", "additionalProperties", "sequence", "choice", "type")
 """The keywords that `compare_fields` reads, besides the fields and the subtypes."""

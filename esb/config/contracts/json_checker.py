@@ -25,7 +25,7 @@ from esb.message.shapes.json_shapes import FOLDER_URI, json_shape
 from esb.redaction import one_line, shown
 
 LIMITS: Final = frozenset(("minimum", "maximum", "exclusiveMinimum", "exclusiveMaximum", "multipleOf"))
-_MARKS: Final[dict[str, tuple[Mark, ...]]] = {",": (",",), "?": (".", ",")}
+_MARKS: Final[frozendict[str, tuple[Mark, ...]]] = frozendict({",": (",",), "?": (".", ",")})
 
 _MASKED_VALUE: Final = "the value"
 

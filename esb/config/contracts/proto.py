@@ -23,13 +23,13 @@ _SCALARS: Final[Mapping[int, tuple[str, Mapping[str, Any]]]] = {
     17: ("sint32", _INT32), 18: ("sint64", _INT64),
 }  # fmt: skip
 """The name and the JSON Schema of each type, by its number in `descriptor.proto`."""
-_WELL_KNOWN: Final[Mapping[str, Mapping[str, Any]]] = {
-    "Timestamp": {"type": "string", "format": "date-time"},
-    "Duration": _TEXT,
-    "Struct": {"type": "object"},
-    "ListValue": {"type": "array"},
-    "Value": {},
-}
+_WELL_KNOWN: Final[Mapping[str, Mapping[str, Any]]] = frozendict(
+    Timestamp={"type": "string", "format": "date-time"},
+    Duration=_TEXT,
+    Struct={"type": "object"},
+    ListValue={"type": "array"},
+    Value={},
+)
 _SINGLE_VALUES: Final[Mapping[str, Mapping[str, Any]]] = {
     "confluent.type.Decimal": _NUMBER,
     "VariableScaleDecimal": _NUMBER,

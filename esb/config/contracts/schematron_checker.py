@@ -23,18 +23,18 @@ from esb.redaction import is_hidden_name, one_line
 
 Transform = Callable[[Any, Mapping[str, str]], bytes]
 
-_SEVERITIES: Final = {
-    "fatal": "error",
-    "error": "error",
-    "warning": "warn",
-    "warn": "warn",
-    "caution": "warn",
-    "information": "note",
-    "informational": "note",
-    "info": "note",
-    "hint": "note",
-    "note": "note",
-}
+_SEVERITIES: Final = frozendict(
+    fatal="error",
+    error="error",
+    warning="warn",
+    warn="warn",
+    caution="warn",
+    information="note",
+    informational="note",
+    info="note",
+    hint="note",
+    note="note",
+)
 _DOCUMENT: Final = re.compile(r"""(?<![\w.-])(?:document|doc)\(\s*['"]([^'"]+)['"]\s*\)""")
 _PREFIX: Final = re.compile(r"(?<![\w.:@-])([\w.-]+|\*):(?:\*|[\w.-]++(?!\s*\())")
 _ANY_ELEMENT: Final = re.compile(r"/*\*(?:\[.*\])?", re.DOTALL)

@@ -15,17 +15,17 @@ SVRL: Final = "{http://purl.oclc.org/dsdl/svrl}"
 MAX_INCLUDES: Final = 2000
 _MAX_LINE: Final = 65_535
 """The highest line that lxml lets a program set."""
-_VERSIONS: Final = {
-    "xslt": "1.0",
-    "xslt1": "1.0",
-    "exslt": "1.0",
-    "xpath": "1.0",
-    "xslt2": "2.0",
-    "xpath2": "2.0",
-    "xslt3": "3.0",
-    "xpath3": "3.0",
-    "xpath31": "3.0",
-}
+_VERSIONS: Final = frozendict(
+    xslt="1.0",
+    xslt1="1.0",
+    exslt="1.0",
+    xpath="1.0",
+    xslt2="2.0",
+    xpath2="2.0",
+    xslt3="3.0",
+    xpath3="3.0",
+    xpath31="3.0",
+)
 _NOT_SUPPORTED: Final = (
     ".//sch:group | .//sch:pattern[@documents] | .//sch:rule[@visit-each] | sch:phase[@from or @when]"
 )

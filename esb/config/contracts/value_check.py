@@ -13,7 +13,7 @@ from esb.message.values.typed_values import decimal_mark_of
 from esb.message.xml.element_text import element_text
 
 _ISO_DAY: Final = re.compile(r"\d{4}-\d\d-\d\d")
-_BREACH_OF_TYPE: Final[dict[str, Breach]] = {"date": "date", "timestamp": "time"}
+_BREACH_OF_TYPE: Final[frozendict[str, Breach]] = frozendict({"date": "date", "timestamp": "time"})
 
 
 class Fault(NamedTuple):
@@ -124,13 +124,13 @@ def _format_values(values: tuple[Any, ...]) -> str:
     return f"{text}, ..." if len(values) > 8 else text
 
 
-_TYPE_NAMES: Final = {
-    "text": "a string",
-    "int": "an integer",
-    "decimal": "a number",
-    "boolean": "true or false",
-    "date": "a date (2027-03-31)",
-    "timestamp": "a time with its offset (2027-03-31T12:00:00Z)",
-    "list": "a list",
-    "map": "a map",
-}
+_TYPE_NAMES: Final = frozendict(
+    text="a string",
+    int="an integer",
+    decimal="a number",
+    boolean="true or false",
+    date="a date (2027-03-31)",
+    timestamp="a time with its offset (2027-03-31T12:00:00Z)",
+    list="a list",
+    map="a map",
+)

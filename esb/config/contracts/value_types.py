@@ -22,7 +22,7 @@ Reader = Callable[[Any], Any]
 
 NUMBER_PATTERN: Final = re.compile(r"[+-]?\d+(\.\d+)?")
 """A number in CSV and XML."""
-_BOOLEANS: Final = {"true": True, "1": True, "false": False, "0": False}
+_BOOLEANS: Final = frozendict({"true": True, "1": True, "false": False, "0": False})
 
 
 def _decimal(value: Any) -> Any:

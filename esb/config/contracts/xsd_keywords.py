@@ -11,7 +11,7 @@ from esb.message.shapes.shape import Shape, ShapeField
 from esb.message.xml.xsd_content import local_name
 from esb.message.xml.xsd_particles import ANY, Particle
 
-_BITS: Final = {"long": 64, "int": 32, "short": 16, "byte": 8}
+_BITS: Final = frozendict({"long": 64, "int": 32, "short": 16, "byte": 8})
 _RANGES: Final[Mapping[str, Mapping[str, int]]] = {
     **{name: {"minimum": -(2 ** (bits - 1)), "maximum": 2 ** (bits - 1) - 1} for name, bits in _BITS.items()},
     **{f"unsigned{name.title()}": {"minimum": 0, "maximum": 2**bits - 1} for name, bits in _BITS.items()},

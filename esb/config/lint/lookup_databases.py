@@ -12,7 +12,7 @@ from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.errors import OptionError, Problem
 from esb.plugin.extras import install_hint
 
-_KEY_OF_OPTION: Final = {"sql": "url", "query": "sql"}
+_KEY_OF_OPTION: Final = frozendict({"sql": "url", "query": "sql"})
 """The options of the adapter that have another name in a lookup."""
 
 

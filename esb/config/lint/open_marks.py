@@ -7,10 +7,10 @@ from esb.config.model import Config
 from esb.config.toml.diagnostics import Diagnostics
 from esb.errors import Problem, as_blocking
 
-_ADVICE: Final = {
-    "GUESS": "correct the rule if it is wrong, then remove the comment",
-    "GAP": "write its rule unless the field is not needed, then remove the comment",
-}
+_ADVICE: Final = frozendict(
+    GUESS="correct the rule if it is wrong, then remove the comment",
+    GAP="write its rule unless the field is not needed, then remove the comment",
+)
 
 
 def check_open_marks(config: Config, diagnostics: Diagnostics) -> None:

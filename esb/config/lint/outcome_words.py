@@ -14,15 +14,15 @@ from esb.config.specs.components import StepSpec
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.plugin.steps import OUTCOME_WORDS, is_outcome
 
-_SPELLINGS: Final = {
-    "error": "errors?|fail|eror",
-    "null": "null",
-    "park": "park(ed|ing)?|prak",
-    "quarantine": "q[ua]+r+[ae]nt[aie]+ne?d?",
-    "drop": "drop(p?ed)?|dorp|discard(ed)?",
-    "dead": "dead([ _-]?letter)?",
-    "reply": r"(reply|repy|replay|respond)[ :=_-]*\d+.*|reply",
-}
+_SPELLINGS: Final = frozendict(
+    error="errors?|fail|eror",
+    null="null",
+    park="park(ed|ing)?|prak",
+    quarantine="q[ua]+r+[ae]nt[aie]+ne?d?",
+    drop="drop(p?ed)?|dorp|discard(ed)?",
+    dead="dead([ _-]?letter)?",
+    reply=r"(reply|repy|replay|respond)[ :=_-]*\d+.*|reply",
+)
 """The texts that are taken for an attempt at each word. Similarity is no measure: "dark" and "deal" are values."""
 _REASON: Final = "not found"
 _OWN_REASON: Final = re.compile(r"^(quarantine|park|drop|dead):? .*")

@@ -28,11 +28,11 @@ from esb.plugin.registry import Registry
 
 ContextOf = Callable[[ComponentSpec, str], Context]
 
-_URL_KEYS: Final = {
-    "auth": ("oauth2", "login", "jwks", "introspection", "ldap", "oidc"),
-    "bus": ("otlp",),
-    "notify": ("webhook", "url", "smtp", "proxy"),
-}
+_URL_KEYS: Final = frozendict(
+    auth=("oauth2", "login", "jwks", "introspection", "ldap", "oidc"),
+    bus=("otlp",),
+    notify=("webhook", "url", "smtp", "proxy"),
+)
 """The keys of the bus's own sections whose values are URLs that it calls."""
 _LOGIN_OPTIONS: Final = frozenset({"password", "tls", "ca", "cert", "key", "host_key"})
 

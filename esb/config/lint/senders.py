@@ -22,7 +22,7 @@ _VERIFY: Final = (
 _ALLOW: Final = ('allow = ["192.0.2.0/24"]', "with the addresses or networks of your senders")
 _OPEN: Final = ("open = true", "if everybody may send, or a firewall or a proxy admits only your senders")
 _GROUP_FILTER: Final = 'filter = "(&(sAMAccountName={user})(memberOf=CN=Senders,DC=example,DC=org))"'
-_GUARDS: Final = {"verify": _VERIFY, "allow": _ALLOW}
+_GUARDS: Final = frozendict({"verify": _VERIFY, "allow": _ALLOW})
 """The options by which a source recognises its senders without `auth`."""
 
 

@@ -17,7 +17,7 @@ from esb.plugin.steps import OUTCOME_WORDS
 BAD_OUTCOMES: Final = (*OUTCOME_WORDS, "note")
 MISSING_OUTCOMES: Final = (*OUTCOME_WORDS, "false")
 CASE_OUTCOMES: Final = ("drop", "park", "dead", "reply")
-_OUTCOME_EXAMPLES: Final = {"reply": '"reply 422 why"'}
+_OUTCOME_EXAMPLES: Final = frozendict({"reply": '"reply 422 why"'})
 _REPLY_KEYS: Final = ("answer", "from", "timeout", "late", "headers")
 _REPLY_HINT: Final = (
     'write "202 after stored", "200 after delivered", "200 after delivered:TARGET", "from:TARGET" or "from:route:NAME"'

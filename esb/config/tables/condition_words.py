@@ -14,16 +14,16 @@ MAX_SHOWN_CHARACTERS: Final = 80
 
 _NO_VALUE: Final = "no value"
 _MOMENT: Final = re.compile(r"\d{4}-\d\d(-\d\d.*)?|\d\d?:\d\d(:\d\d)?")
-_LOW_WORDS: Final = {
-    "number": ("more than {}", "{} or more"),
-    "moment": ("after {}", "{} or later"),
-    "text": ("after {}", "from {}"),
-}
-_HIGH_WORDS: Final = {
-    "number": ("less than {}", "{} or less"),
-    "moment": ("before {}", "{} or earlier"),
-    "text": ("before {}", "up to {}"),
-}
+_LOW_WORDS: Final = frozendict(
+    number=("more than {}", "{} or more"),
+    moment=("after {}", "{} or later"),
+    text=("after {}", "from {}"),
+)
+_HIGH_WORDS: Final = frozendict(
+    number=("less than {}", "{} or less"),
+    moment=("before {}", "{} or earlier"),
+    text=("before {}", "up to {}"),
+)
 """The words for a limit that is excluded, and for one that is included."""
 
 

@@ -162,7 +162,7 @@ def _fold(word: str) -> str:
     return word.lower().replace("_", "").replace("-", "")
 
 
-_MEANING_OF_WORD: Final = {_fold(word): meaning for meaning in _MEANINGS for word in meaning.words.split()}
+_MEANING_OF_WORD: Final = frozendict({_fold(word): meaning for meaning in _MEANINGS for word in meaning.words.split()})
 
 
 def find_own_key(word: str, known: Collection[str]) -> str:
@@ -186,13 +186,13 @@ def struct_keys(kind: type[msgspec.Struct]) -> frozenset[str]:
     return frozenset(kind.__struct_encode_fields__)
 
 
-_KEYS_OF_SECTION: Final[Mapping[str, frozenset[str]]] = {
-    "bus": struct_keys(BusSettings),
-    "defaults": struct_keys(Defaults),
-    "listener": struct_keys(Listener),
-    "route": ROUTE,
-    "target": TARGET,
-}
+_KEYS_OF_SECTION: Final[Mapping[str, frozenset[str]]] = frozendict(
+    bus=struct_keys(BusSettings),
+    defaults=struct_keys(Defaults),
+    listener=struct_keys(Listener),
+    route=ROUTE,
+    target=TARGET,
+)
 
 
 def _keys_at(path: KeyPath) -> frozenset[str]:

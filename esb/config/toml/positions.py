@@ -233,7 +233,7 @@ class Positions:
         return place + 1
 
 
-_ESCAPED: Final = {"b": "\b", "t": "\t", "n": "\n", "f": "\f", "r": "\r", "e": "\x1b", '"': '"', "\\": "\\"}
+_ESCAPED: Final = frozendict({"b": "\b", "t": "\t", "n": "\n", "f": "\f", "r": "\r", "e": "\x1b", '"': '"', "\\": "\\"})
 
 
 def unescape(text: str) -> str:

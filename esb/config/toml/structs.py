@@ -22,16 +22,16 @@ from esb.plugin.option_types import Secret, check_time_limit, decode_option
 NAME_PATTERN: Final = re.compile(r"[a-z0-9][a-z0-9_-]{0,47}")
 _ERROR_PATH: Final = re.compile(r" - at `\$([^`]*)`$")
 _TYPE_ERROR: Final = re.compile(r"Expected `([^`]+)`, got `([^`]+)`")
-_TYPE_NAMES: Final = {
-    "str": "a string",
-    "int": "an integer",
-    "float": "a number",
-    "decimal": "a number with a fraction",
-    "bool": "true or false",
-    "object": "{ ... }",
-    "array": "a list",
-    "null": "nothing",
-}
+_TYPE_NAMES: Final = frozendict(
+    str="a string",
+    int="an integer",
+    float="a number",
+    decimal="a number with a fraction",
+    bool="true or false",
+    object="{ ... }",
+    array="a list",
+    null="nothing",
+)
 _REFERENCE_KEYS: Final = ("auth", "retry", "policy", "listener")
 """Keys whose value is the name of another section."""
 _SKIP_VERIFICATION: Final = frozenset(

@@ -43,7 +43,7 @@ _TOKEN: Final = re.compile(
 _UNTERMINATED: Final = re.compile(r"illegal character '\\[nr]'|unterminated string|expected \"'\"")
 """The parser's messages for a string without an end. It reports the place where it stopped searching."""
 _QUOTE: Final = re.compile(r"[\"'#]")
-_CLOSES: Final = {"[": "]", "{": "}"}
+_CLOSES: Final = frozendict({"[": "]", "{": "}"})
 
 
 def parse(text: str, file: str) -> dict[str, Any]:

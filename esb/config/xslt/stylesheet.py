@@ -48,7 +48,7 @@ _CALL: Final = re.compile(r"(?<![\w.-])(?<![\w.-]:)(?:([^\W\d][\w.-]*):)?([^\W\d
 _ASKED_FOR: Final = re.compile(r"""(?:function|element)-available\(\s*['"]([^'"]+)""")
 
 _FOLDERS: Final = ("contracts", "maps")
-_MEDIA_TYPES: Final = {"html": "text/html", "json": "application/json", "text": "text/plain"}
+_MEDIA_TYPES: Final = frozendict({"html": "text/html", "json": "application/json", "text": "text/plain"})
 _XML_BASE: Final = "{http://www.w3.org/XML/1998/namespace}base"
 _PLACE: Final = re.compile(
     r"^ ?(?:\w+ e|E)rror\b.*?on line (\d+)(?: column \d+)? of (\S+?)(?:%20--%3E)?:\n(.*(?:\n  .*)*)", re.M

@@ -23,7 +23,7 @@ from esb.message.trees.tree import copy_tree
 _FROM_BYTES: Final = ("source", "route")
 """The kinds of messages whose planning begins with nothing but their row."""
 _RECORD_BYTES: Final = 500
-_BYTES_BY_SIGN: Final = {b"{": 190, b"[": 90, b",": 110}
+_BYTES_BY_SIGN: Final = frozendict({b"{": 190, b"[": 90, b",": 110})
 """The memory of a map, a list and a value, by their signs in JSON. A walk through a tree takes ten times as long."""
 _DOCUMENT_PER_TREE: Final = 2
 _DOCUMENT_PER_BYTE: Final = 8

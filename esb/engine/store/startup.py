@@ -37,7 +37,7 @@ from esb.groups import group_pairs
 
 log = logging.getLogger("esb.store")
 
-CRASH_MEMORY_S = {"claim": 7 * 86400.0, "body": 3600.0, "member": 90 * 86400.0, "active": 7 * 86400.0}
+CRASH_MEMORY_S = frozendict({"claim": 7 * 86400.0, "body": 3600.0, "member": 90 * 86400.0, "active": 7 * 86400.0})
 """Seconds for which a crash counts against the item that was in progress."""
 MIN_CLOCK_JUMP_S = 3600.0
 """Seconds by which the clock must differ to count as a jump."""

@@ -7,11 +7,11 @@ from typing import Any, Final
 from esb.errors import Problem, build_problem
 from esb.expressions.syntax.syntax_tree import Call, Constant, ListLiteral, Macro, Ternary, children
 
-ESCAPES: Final = {
-    "url": r"^urlEncode\(\)|%[0-9A-F]{2}",
-    "html": r"^toXml\(\)|<!\[CDATA\[|&(?:amp|lt|gt|quot|apos|nbsp|#\w+);",
-    "filter": r"\\(?:2[89aA]|5[cC])",
-}
+ESCAPES: Final = frozendict(
+    url=r"^urlEncode\(\)|%[0-9A-F]{2}",
+    html=r"^toXml\(\)|<!\[CDATA\[|&(?:amp|lt|gt|quot|apos|nbsp|#\w+);",
+    filter=r"\\(?:2[89aA]|5[cC])",
+)
 """The pattern of an escape by hand, by the quoting of a template. See `Component.escapes`."""
 
 

@@ -29,13 +29,13 @@ _CALCULATIONS: Final = frozenset(("+", "-", "*", "/", "%", "-_"))
 _NUMBER_FUNCTIONS: Final = frozenset(
     ("sum", "avg", "math.greatest", "math.least", "math.abs", "math.round", "math.trunc")
 )
-CONVERSION_FUNCTIONS: Final = {
-    "int": "int",
-    "uint": "uint",
-    "double": "double",
-    "decimal": "decimal",
-    "string": "string",
-}
+CONVERSION_FUNCTIONS: Final = frozendict(
+    int="int",
+    uint="uint",
+    double="double",
+    decimal="decimal",
+    string="string",
+)
 
 
 def result_type(operator: str, left: Any, right: Any) -> str | None:

@@ -15,9 +15,9 @@ from esb.expressions.spellings import number_in
 from esb.expressions.syntax.syntax_tree import Call, Constant, Logic, Node
 from esb.message.values.value_rules import key_of
 
-_MIRRORED: Final = {"!=": "!=", "<": ">", "<=": ">=", ">": "<", ">=": "<="}
+_MIRRORED: Final = frozendict({"!=": "!=", "<": ">", "<=": ">=", ">": "<", ">=": "<="})
 """The same comparison with its sides exchanged."""
-_ORDER_FUNCTIONS: Final = {"!=": ne, "<": lt, "<=": le, ">": gt, ">=": ge}
+_ORDER_FUNCTIONS: Final = frozendict({"!=": ne, "<": lt, "<=": le, ">": gt, ">=": ge})
 _MAX_CONJUNCTIONS: Final = 30
 """Limit of conjunctions other than value lists. Each is compared with every later condition."""
 

@@ -162,16 +162,16 @@ def _collect_item(compiler: MacroCompiler, node: Macro, result: str, names: dict
             compiler.add_line(f"{result}.append({compiler.value(node.arguments[-1])})")
 
 
-_COMPILERS: Final[Mapping[str, Callable[[MacroCompiler, Macro], str]]] = {
-    "has": presence_codegen.compile_has,
-    "default": presence_codegen.compile_default,
-    "optional": presence_codegen.compile_optional,
-    "presence": presence_codegen.compile_presence,
-    "bind": _bind,
-    "optMap": _opt_map,
-    "optFlatMap": _opt_map,
-    "all": _searching_loop,
-    "exists": _searching_loop,
-    "reduce": _folding_loop,
-    "accumulate": _folding_loop,
-}
+_COMPILERS: Final[Mapping[str, Callable[[MacroCompiler, Macro], str]]] = frozendict(
+    has=presence_codegen.compile_has,
+    default=presence_codegen.compile_default,
+    optional=presence_codegen.compile_optional,
+    presence=presence_codegen.compile_presence,
+    bind=_bind,
+    optMap=_opt_map,
+    optFlatMap=_opt_map,
+    all=_searching_loop,
+    exists=_searching_loop,
+    reduce=_folding_loop,
+    accumulate=_folding_loop,
+)

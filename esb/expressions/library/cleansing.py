@@ -50,18 +50,18 @@ _IBAN_COUNTRIES: Final = (
     "UA29 VA22 VG24 XK20 YE30"
 )
 
-_INTERNATIONAL_PREFIXES: Final = {
-    "AU": "0011",
-    "HK": "001",
-    "ID": "",
-    "JP": "010",
-    "KE": "000",
-    "KR": "",
-    "NG": "009",
-    "SG": "000",
-    "TH": "001",
-    "TW": "002",
-}
+_INTERNATIONAL_PREFIXES: Final = frozendict(
+    AU="0011",
+    HK="001",
+    ID="",
+    JP="010",
+    KE="000",
+    KR="",
+    NG="009",
+    SG="000",
+    TH="001",
+    TW="002",
+)
 
 DIALLING_RULES: Final = {
     **{
@@ -82,7 +82,7 @@ DIALLING_RULES: Final = {
 }
 """Rules by the two-letter country code of ISO 3166."""
 
-IBAN_LENGTHS: Final = {item[:2]: int(item[2:]) for item in _IBAN_COUNTRIES.split()}
+IBAN_LENGTHS: Final = frozendict({item[:2]: int(item[2:]) for item in _IBAN_COUNTRIES.split()})
 """Length of an IBAN in characters, by country."""
 
 

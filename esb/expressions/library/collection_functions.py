@@ -205,7 +205,7 @@ def deep_merge(meter: Meter, value: Any, other: Any) -> dict[Any, Any]:
     return merged
 
 
-_IN_SCOPE: Final[Mapping[str, Any]] = {"wants_scope": True, "wants_meter": True}
+_IN_SCOPE: Final[Mapping[str, Any]] = frozendict({"wants_scope": True, "wants_meter": True})
 FUNCTIONS: Final = (
     Function("first", first, ("list",)),
     Function("last", last, ("list",)),

@@ -22,15 +22,15 @@ from esb.message.xml.element_text import element_text
 
 _CLAUSE: Final = re.compile(r"%(?:(%)|([-+0]{0,3})(\d*)(?:\.(\d+))?(.?))", re.DOTALL)
 _NEGATIVE_ZERO: Final = re.compile(r"-0(?:\.0*)?(?:e\+00)?")
-_ARGUMENT_TYPES: Final = {
-    "d": "an integer",
-    "f": "a number",
-    "e": "a number",
-    "b": "an integer, true or false",
-    "o": "an integer",
-    "x": "an integer, a string or bytes",
-    "X": "an integer, a string or bytes",
-}
+_ARGUMENT_TYPES: Final = frozendict(
+    d="an integer",
+    f="a number",
+    e="a number",
+    b="an integer, true or false",
+    o="an integer",
+    x="an integer, a string or bytes",
+    X="an integer, a string or bytes",
+)
 _SHORT_EXPONENT: Final = re.compile(r"e([+-])(\d)$")
 _MAX_KEPT_CHARACTERS: Final = 500
 """The clauses of a longer text are not kept: it can come from a message."""

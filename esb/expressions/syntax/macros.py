@@ -28,23 +28,23 @@ FOLDS: Final = ("reduce", "accumulate")
 """The loops whose first variable is the result so far. Their first expression is its start."""
 _REPLACEABLE: Final = ("transformMapEntry", *FOLDS)
 """The parser leaves these as calls, because a plugin may have a function of that name."""
-_USAGE: Final = {
-    "default": 'default(body.note, "none")',
-    "presence": "presence(body.note)",
-    "all": "list.all(x, x > 0)",
-    "exists": "list.exists(x, x > 0)",
-    "exists_one": "list.exists_one(x, x > 0)",
-    "existsOne": "list.existsOne(x, x > 0)",
-    "filter": "list.filter(x, x > 0)",
-    "map": "list.map(x, x.field)",
-    "transformList": "list.transformList(i, x, x.field)",
-    "transformMap": "map.transformMap(k, v, v.field)",
-    "transformMapEntry": "list.transformMapEntry(i, x, {x.name: x.value})",
-    "reduce": "list.reduce(sum, x, 0, sum + x)",
-    "accumulate": "list.accumulate(sum, x, 0, sum + x)",
-    "optMap": "a.?b.optMap(x, x.field)",
-    "optFlatMap": "a.?b.optFlatMap(x, x.?field)",
-}
+_USAGE: Final = frozendict(
+    default='default(body.note, "none")',
+    presence="presence(body.note)",
+    all="list.all(x, x > 0)",
+    exists="list.exists(x, x > 0)",
+    exists_one="list.exists_one(x, x > 0)",
+    existsOne="list.existsOne(x, x > 0)",
+    filter="list.filter(x, x > 0)",
+    map="list.map(x, x.field)",
+    transformList="list.transformList(i, x, x.field)",
+    transformMap="map.transformMap(k, v, v.field)",
+    transformMapEntry="list.transformMapEntry(i, x, {x.name: x.value})",
+    reduce="list.reduce(sum, x, 0, sum + x)",
+    accumulate="list.accumulate(sum, x, 0, sum + x)",
+    optMap="a.?b.optMap(x, x.field)",
+    optFlatMap="a.?b.optFlatMap(x, x.?field)",
+)
 
 
 class NodeFactory(Protocol):

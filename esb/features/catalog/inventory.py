@@ -30,25 +30,25 @@ from esb.redaction import mask_login
 Rule = tuple[str, str]
 """An event, and the reaction of esb."""
 
-_OUTCOMES: Final = {
-    "quarantine": "It is quarantined until an operator corrects or discards it.",
-    "park": "It is parked until an operator decides.",
-    "dead": "It becomes a dead letter.",
-    "drop": "It is dropped, and counted.",
-    "note": "It goes on, with a note.",
-}
-_DUPLICATES: Final = {
-    "answer": "It is not sent again; the sender gets the answer of the first.",
-    "drop": "It is dropped, and counted.",
-    "park": _OUTCOMES["park"],
-}
+_OUTCOMES: Final = frozendict(
+    quarantine="It is quarantined until an operator corrects or discards it.",
+    park="It is parked until an operator decides.",
+    dead="It becomes a dead letter.",
+    drop="It is dropped, and counted.",
+    note="It goes on, with a note.",
+)
+_DUPLICATES: Final = frozendict(
+    answer="It is not sent again; the sender gets the answer of the first.",
+    drop="It is dropped, and counted.",
+    park=_OUTCOMES["park"],
+)
 _WHEN_STUCK: Final = {
     "block": "Later messages with its key wait for it.",
     "skip": "Later messages with its key go on.",
     "park-key": "Later messages with its key are parked.",
 }
 
-_ROUTE_LEVELS: Final = {"silent": "no message came for {}", "lag": "{} messages wait at the broker"}
+_ROUTE_LEVELS: Final = frozendict({"silent": "no message came for {}", "lag": "{} messages wait at the broker"})
 _TARGET_LEVELS: Final = {"age": "a delivery waits for {}", "errors": "more than {} of the attempts fail"}
 
 

@@ -11,16 +11,16 @@ from esb.features.cluster.store.losses import read_saved_losses
 from esb.features.cluster.store.marks import ItemCount, StoreVersion
 from esb.message.part_names import NO_NAMES, Names
 
-_WORDS: Final = {
-    "waiting": ("waiting for", "waiting for"),
-    "parked": ("parked for", "parked for"),
-    "dead": ("dead letter for", "dead letters for"),
-    "failed": ("dead letter in", "dead letters in"),
-    "quarantined": ("quarantined in", "quarantined in"),
-    "unmatched": ("parked in", "parked in"),
-    "unplanned": ("not split or planned to the end in", "not split or planned to the end in"),
-    "grouped": ("in open groups of", "in open groups of"),
-}
+_WORDS: Final = frozendict(
+    waiting=("waiting for", "waiting for"),
+    parked=("parked for", "parked for"),
+    dead=("dead letter for", "dead letters for"),
+    failed=("dead letter in", "dead letters in"),
+    quarantined=("quarantined in", "quarantined in"),
+    unmatched=("parked in", "parked in"),
+    unplanned=("not split or planned to the end in", "not split or planned to the end in"),
+    grouped=("in open groups of", "in open groups of"),
+)
 
 
 def describe_loss(node: str, name: str, mark: StoreVersion | None, names: Names = NO_NAMES) -> LossJson:

@@ -42,7 +42,7 @@ _SYNONYMS: Final = (
     "type typ kind use usage category purpose scheme art",
 )
 """Each line has words that count as its first one."""
-_MEANING: Final = {word: line.split()[0] for line in _SYNONYMS for word in line.split()}
+_MEANING: Final = frozendict({word: line.split()[0] for line in _SYNONYMS for word in line.split()})
 _WORD: Final = re.compile(r"[A-ZÄÖÜ]+(?![a-zäöüß])|[A-ZÄÖÜ]?[^\W\dA-ZÄÖÜ_]+")
 _FILLERS: Final = frozenset(("to", "of", "the", "is", "at", "rows", "body"))
 _HL7_QUALIFIERS: Final = {("OBX", "3"), ("OBR", "4"), ("NK1", "3"), ("ROL", "3")}

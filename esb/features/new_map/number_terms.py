@@ -24,7 +24,7 @@ _MAX_OPERANDS: Final = 16
 _SCALES: Final = (10, 100, 1000)
 _DEBIT_WORDS: Final = frozenset(("dbit", "debit", "d", "dr", "db", "s", "soll", "-"))
 _GROUPED: Final = re.compile(r"-?\d{1,3}(?:([.,' \u00a0\u202f’])\d{3})+")
-_OPERATORS: Final = {"*": operator.mul, "+": operator.add, "-": operator.sub}
+_OPERATORS: Final = frozendict({"*": operator.mul, "+": operator.add, "-": operator.sub})
 
 
 def read_numbers(column: SourceColumn, scope: Scope) -> Iterator[Term]:

@@ -8,14 +8,14 @@ from esb.features.new_map.samples import Side
 from esb.features.new_map.scopes import Scope, SourceColumn
 from esb.features.new_map.values import text_of
 
-_DOCUMENTS: Final = {
-    "order": "order",
-    "bill": "invoice",
-    "ship": "shipment",
-    "document": "document",
-    "doc": "document",
-    "message": "message",
-}
+_DOCUMENTS: Final = frozendict(
+    order="order",
+    bill="invoice",
+    ship="shipment",
+    document="document",
+    doc="document",
+    message="message",
+)
 """The names of keys, by the meanings of the words that name a document."""
 _FILLERS: Final = frozenset(("head", "header", "data", "purchase", "sale", "control"))
 _OTHER_NUMBERS: Final = frozenset(("gln", "key"))

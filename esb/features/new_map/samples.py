@@ -24,7 +24,7 @@ from esb.plugin.codecs import Codec
 FORMATS: Final = ("xml", "json", "csv", "xlsx", "hl7")
 MAX_SAMPLE_BYTES: Final = 10_000_000
 MAX_LEVELS: Final = 40
-_ENDINGS: Final = {**{name: name for name in FORMATS}, "tsv": "csv", "xlsm": "xlsx"}
+_ENDINGS: Final = frozendict({**{name: name for name in FORMATS}, "tsv": "csv", "xlsm": "xlsx"})
 _SAVE_AS_UTF_8: Final = "That setting belongs in the route. Save the sample itself as UTF-8"
 _DEFAULT_PREFIX: Final = "esb-default"
 _XSI: Final = "http://www.w3.org/2001/XMLSchema-instance"

@@ -48,14 +48,14 @@ _CASE_CHARS: Final = 26
 _MAX_CASE_LINES: Final = 4
 _SERVER: Final = re.compile(r"sqlite:///|[\w+]+://[^/\s]*(/$)?")
 _WITHOUT_CASE: Final = "all messages"
-_ENDINGS: Final = {
-    "drop": "dropped",
-    "park": "held",
-    "dead": "dead",
-    "quarantine": "held",
-    "reply": "answered",
-    "note": "noted",
-}
+_ENDINGS: Final = frozendict(
+    drop="dropped",
+    park="held",
+    dead="dead",
+    quarantine="held",
+    reply="answered",
+    note="noted",
+)
 
 
 class Box(Struct, frozen=True):

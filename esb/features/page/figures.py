@@ -17,7 +17,7 @@ lazy from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
 lazy from esb.admin.monitoring.traffic import NamedRates, RatesJson, Traffic
 lazy from esb.admin.serializers import GroupJson
 
-_OF_TARGET: Final = {"failing": "target fails", "paused": "target paused", "attention": "attention"}
+_OF_TARGET: Final = frozendict({"failing": "target fails", "paused": "target paused", "attention": "attention"})
 
 
 class State(Struct, frozen=True):

@@ -18,14 +18,14 @@ from esb.groups import group_pairs
 ONCE_FIELD: Final = "once"
 """A random token for each view of a page, by which a repeat of a form is known."""
 CONTEXT_FIELD: Final = "origin"
-_TYPED_FIELDS: Final = {
-    "text": "Text",
-    "body": "Message",
-    "headers": "Headers",
-    "cell": "Cell",
-    "value": "Value",
-    "reason": "Reason",
-}
+_TYPED_FIELDS: Final = frozendict(
+    text="Text",
+    body="Message",
+    headers="Headers",
+    cell="Cell",
+    value="Value",
+    reason="Reason",
+)
 """The labels of the fields with free text, by their names. No password is among them."""
 
 

@@ -28,13 +28,13 @@ _CANARY_ADVICE: Final = (
     "Correct the new configuration, then start another trial."
 )
 _DRIFT_COMMAND: Final = "esb quality"
-_PAGES: Final = {
-    "connection": ("Open the connections", "/ui/connections"),
-    "table": ("Open the configuration", "/ui/config"),
-    "draft": ("Open the drafts", "/ui/drafts"),
-    "canary": ("Open the configuration", "/ui/config"),
-    "approval": ("Open the configuration", "/ui/config"),
-}
+_PAGES: Final = frozendict(
+    connection=("Open the connections", "/ui/connections"),
+    table=("Open the configuration", "/ui/config"),
+    draft=("Open the drafts", "/ui/drafts"),
+    canary=("Open the configuration", "/ui/config"),
+    approval=("Open the configuration", "/ui/config"),
+)
 _SYSTEM_PAGE: Final = ("Open the system page", "/ui/system")
 
 

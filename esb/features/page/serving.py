@@ -26,7 +26,7 @@ from esb.features.page.repeats import Repeats
 RETRY_S: Final = 2
 MAX_UNSIGNED_BYTES: Final = MAX_KEPT_BYTES // 4
 """The largest form that is read and kept without a session."""
-_HEADINGS: Final = {403: "Not allowed", 404: "Not found", 503: "The bus is not ready"}
+_HEADINGS: Final = frozendict({403: "Not allowed", 404: "Not found", 503: "The bus is not ready"})
 _MAY_REPEAT: Final = (400, 503)
 """The statuses after which the same form can succeed. Any other needs a new look at its page."""
 

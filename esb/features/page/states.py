@@ -16,23 +16,23 @@ class ShownState(Struct, frozen=True):
     detail: str = ""
 
 
-_STATES: Final = {
-    "open": ShownState("waiting", "waiting"),
-    "due": ShownState("waiting", "waiting"),
-    "forwarded": ShownState("waiting", "waiting"),
-    "held": ShownState("attention", "held"),
-    "dead": ShownState("attention", "held", "dead letter"),
-    "quarantined": ShownState("attention", "held", "quarantined"),
-    "parked": ShownState("attention", "held", "parked"),
-    "unmatched": ShownState("attention", "held", "parked, unmatched"),
-    "delivered": ShownState("ok", "delivered"),
-    "done": ShownState("ok", "done"),
-    "split": ShownState("idle", "passed on", "split"),
-    "gathered": ShownState("idle", "passed on", "gathered"),
-    "dropped": ShownState("idle", "ended", "dropped"),
-    "expired": ShownState("attention", "ended", "expired"),
-    "superseded": ShownState("idle", "ended", "superseded"),
-}
+_STATES: Final = frozendict(
+    open=ShownState("waiting", "waiting"),
+    due=ShownState("waiting", "waiting"),
+    forwarded=ShownState("waiting", "waiting"),
+    held=ShownState("attention", "held"),
+    dead=ShownState("attention", "held", "dead letter"),
+    quarantined=ShownState("attention", "held", "quarantined"),
+    parked=ShownState("attention", "held", "parked"),
+    unmatched=ShownState("attention", "held", "parked, unmatched"),
+    delivered=ShownState("ok", "delivered"),
+    done=ShownState("ok", "done"),
+    split=ShownState("idle", "passed on", "split"),
+    gathered=ShownState("idle", "passed on", "gathered"),
+    dropped=ShownState("idle", "ended", "dropped"),
+    expired=ShownState("attention", "ended", "expired"),
+    superseded=ShownState("idle", "ended", "superseded"),
+)
 
 
 def show_state(stored: str) -> ShownState:

@@ -22,7 +22,7 @@ from esb.plugin.registry import is_shipped_file
 PAGE_ROWS: Final = 100
 SAME_ACTION_S: Final = 5.0
 """Each worker and node records an action at its own moment."""
-_FLAGS: Final = {"who": "--who", "what": "--what", "q": "--text", "since": "--since", "until": "--until"}
+_FLAGS: Final = frozendict({"who": "--who", "what": "--what", "q": "--text", "since": "--since", "until": "--until"})
 
 
 class FoldedAction(ActionJson):

@@ -30,13 +30,13 @@ from esb.features.page.states import name_state, show_state
 MESSAGES_OF_PAGE: Final = 20
 """Messages with the key that one page traces."""
 MAX_EVENTS: Final = 1000
-_VERBS: Final = {
-    "replan": "Updated",
-    "replay": "Replayed",
-    "release": "Released",
-    "waive": "Rule waived",
-    "discard": "Discarded",
-}
+_VERBS: Final = frozendict(
+    replan="Updated",
+    replay="Replayed",
+    release="Released",
+    waive="Rule waived",
+    discard="Discarded",
+)
 
 
 class TimelineEvent(Struct, frozen=True, kw_only=True):

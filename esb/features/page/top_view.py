@@ -16,7 +16,7 @@ from esb.redaction import printable
 MAX_PROBLEMS: Final = 4
 """Problems on a screen; the others are counted."""
 MAX_NAME_CELLS: Final = 28
-_COLOURS: Final = {"ok": "green", "failing": "bold red", "attention": "yellow"}
+_COLOURS: Final = frozendict({"ok": "green", "failing": "bold red", "attention": "yellow"})
 _BARS: Final = " ▁▂▃▄▅▆▇█"
 _GAP: Final = 2
 

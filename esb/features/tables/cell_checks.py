@@ -22,15 +22,15 @@ from esb.message.topic_names import TOPIC_PREFIX
 MAX_ERRORS: Final = 1000
 Fault = tuple[str, str]
 """A column and a text."""
-_ABOUT: Final[Mapping[str, Mapping[str, str]]] = {
-    "routing": {
+_ABOUT: Final[Mapping[str, Mapping[str, str]]] = frozendict(
+    routing={
         "name": "a name for this row",
         "to": "where the message goes",
         "map": "how the message is converted",
         "drop": "the reason why the message is not sent",
     },
-    "holidays": {"days": "2026-12-25, or 2026-12-24..2026-12-31"},
-}
+    holidays={"days": "2026-12-25, or 2026-12-24..2026-12-31"},
+)
 
 
 def _recipients(config: Config) -> list[str]:

@@ -33,7 +33,7 @@ from esb.message.message import Headers, Message, MessageScope
 _PADDED: Final = re.compile(r"\+|-?0\d")
 """The beginning of a code such as 01067, which no message can have as a number."""
 _HELD: Final = "is held"
-_OUTCOME_WORDS: Final = {"drop": "is dropped", "reply": "is refused"}
+_OUTCOME_WORDS: Final = frozendict({"drop": "is dropped", "reply": "is refused"})
 
 
 class _Form(Struct, frozen=True):

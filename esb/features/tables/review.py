@@ -43,10 +43,10 @@ from esb.features.tables.trial import open_version
 from esb.features.tables.views import describe_tables
 
 MAX_WARNINGS: Final = 100
-_AGE_OF_UPLOAD: Final = {
-    "merged": "the table was changed since this download. The draft has only the changes made in the workbook",
-    "outdated": "the workbook is of an older version that is no longer stored, and takes back every change since then",
-}
+_AGE_OF_UPLOAD: Final = frozendict(
+    merged="the table was changed since this download. The draft has only the changes made in the workbook",
+    outdated="the workbook is of an older version that is no longer stored, and takes back every change since then",
+)
 MAX_NAMED: Final = 20
 """Messages that are named for each effect."""
 

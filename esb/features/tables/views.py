@@ -43,10 +43,10 @@ from esb.message.csv.csv_formulas import write_list
 from esb.plugin.on_demand import table_writer
 
 Format = Literal["csv", "xlsx"]
-MEDIA_TYPES: Final = {
-    "csv": "text/csv",
-    "xlsx": "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet",
-}
+MEDIA_TYPES: Final = frozendict(
+    csv="text/csv",
+    xlsx="application/vnd.openxmlformats-officedocument.spreadsheetml.sheet",
+)
 
 
 def write_download(

@@ -47,11 +47,11 @@ Attributes = Mapping[str, str | int | bool]
 
 _PROPAGATOR: Final = TraceContextTextMapPropagator()
 _UNSAMPLED: Final = re.compile(r"00-[0-9a-f]{32}-[0-9a-f]{16}-0[02]")
-_KINDS: Final = {
-    "consumer": trace.SpanKind.CONSUMER,
-    "internal": trace.SpanKind.INTERNAL,
-    "producer": trace.SpanKind.PRODUCER,
-}
+_KINDS: Final = frozendict(
+    consumer=trace.SpanKind.CONSUMER,
+    internal=trace.SpanKind.INTERNAL,
+    producer=trace.SpanKind.PRODUCER,
+)
 
 
 class Span:

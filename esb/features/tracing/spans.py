@@ -25,7 +25,7 @@ from esb.plugin.sources import Accepted, Incoming
 
 Results = Sequence[Accepted | Exception]
 
-_SPAN_NAMES = {"split": "split", "fold": "aggregate", "fold-here": "aggregate", "remote": "request"}
+_SPAN_NAMES = frozendict({"split": "split", "fold": "aggregate", "fold-here": "aggregate", "remote": "request"})
 
 
 def error_type(error: BaseException) -> str:

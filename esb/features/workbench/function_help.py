@@ -11,12 +11,12 @@ _ROW: Final = re.compile(r"^\| `(.+?)` \|(?: `(.*?)`)? \|(.*)\|$", re.MULTILINE)
 _CALL: Final = re.compile(r"((?:\b(?:math|base64|sets|optional|cel|strings|lists|regex)\.)?[A-Za-z]\w*)\(")
 _CODE: Final = re.compile(r"`([^`]+)`")
 _LINK: Final = re.compile(r"\[(.+?)\]\([^)]*\)")
-_OF_MISSING_VALUES: Final = {
-    "default": 'default(item.discount, "0"): the first argument that has a value',
-    "optional": "optional(body.note): leaves the field out if there is no value",
-    "has": "has(body.note): whether the field is there",
-    "lookup": 'lookup("units", item.unit): the row of a [lookup.NAME]; a third argument stands in for a missing row',
-}
+_OF_MISSING_VALUES: Final = frozendict(
+    default='default(item.discount, "0"): the first argument that has a value',
+    optional="optional(body.note): leaves the field out if there is no value",
+    has="has(body.note): whether the field is there",
+    lookup='lookup("units", item.unit): the row of a [lookup.NAME]; a third argument stands in for a missing row',
+)
 
 
 class FunctionHelp(TypedDict):

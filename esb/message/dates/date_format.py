@@ -11,7 +11,7 @@ from esb.message.caches import sized_cache
 YEARS: Final = frozenset("YyG")
 HOURS: Final = frozenset("HIkl")
 DAYS: Final = frozenset("dej")
-_FRACTION_DIGITS: Final = {"f": 6, "L": 3, "N": 9}
+_FRACTION_DIGITS: Final = frozendict({"f": 6, "L": 3, "N": 9})
 FRACTIONS: Final = frozenset(_FRACTION_DIGITS)
 _TIMES: Final = HOURS | FRACTIONS | {"M", "S", "s"}
 _PART: Final = re.compile(r"%([-_0^#]*)([0-9]*)[EO]?(:z|.?)|[^%]+", re.DOTALL)

@@ -22,7 +22,7 @@ _PATTERN_RUN: Final = re.compile(r"""'([^']+)'|"([^"]+)"|HH24|MI|([A-Za-z0-9'"\\
 _NEEDS_MONTH: Final = frozenset(("D", "DD", "d", "ddd"))
 """Without a month, some products take these for the day of the year or of the week."""
 _PATTERN_WORD: Final = re.compile(r"(?<![A-Za-z])(?:yyyy|YYYY|MM|dd|DD|HH|mm|ss|SSS)(?![A-Za-z])")
-_NEAREST: Final = {"%i": "%M", "%Q": "%s%3f", "%.": ".%", "%": "%%"}
+_NEAREST: Final = frozendict({"%i": "%M", "%Q": "%s%3f", "%.": ".%", "%": "%%"})
 _GENERAL_HINT: Final = 'a format looks like "%d.%m.%Y". For all directives, see esb docs days-and-times'
 
 

@@ -27,14 +27,14 @@ _MAX_NAMES: Final = 500
 """The names that one place remembers, and their characters. A sender can invent any number of names."""
 _LOST_LETTERS: Final = re.compile(r"\s*(?:\+|-?0[0-9]|[01]\s*$)").match
 """A plus, a leading zero, and the digits of a boolean."""
-_OF_SHAPE: Final[Mapping[str, FieldType]] = {
-    "text": "text",
-    "int": "int",
-    "decimal": "decimal",
-    "boolean": "bool",
-    "date": "date",
-    "timestamp": "date",
-}
+_OF_SHAPE: Final[Mapping[str, FieldType]] = frozendict(
+    text="text",
+    int="int",
+    decimal="decimal",
+    boolean="bool",
+    date="date",
+    timestamp="date",
+)
 
 
 class TypeReading(Struct, frozen=True, eq=False):

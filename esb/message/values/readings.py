@@ -14,7 +14,7 @@ from esb.message.values.typed_values import decimal_mark_of
 
 _MAX_CHARS: Final = 100
 """A longer text is no single value."""
-_TRUTHS: Final = {"true": True, "false": False, "1": True, "0": False}
+_TRUTHS: Final = frozendict({"true": True, "false": False, "1": True, "0": False})
 _TRUE_WORDS: Final = (
     "x y j t yes on ja si sí sì sim oui tak ano wahr vrai vero verdadero verdadeiro waar prawda sant -1"
 )

@@ -18,7 +18,7 @@ may_be_respelled: Final = re.compile(r"\+|-?0|.$|[0-9]{8}|[0-9]{2}\.").match
 """True for each text that `sent_spellings` can give."""
 _is_code_with_e: Final = re.compile(r"[0-9]+E[0-9]+").fullmatch
 """An article such as `12E3` is also a number with an exponent."""
-_TRUTHS: Final = {True: ("1", 1, "X", "Y", "J"), False: ("0", 0, "N")}
+_TRUTHS: Final = frozendict({True: ("1", 1, "X", "Y", "J"), False: ("0", 0, "N")})
 
 
 def is_typed_key(value: Any) -> bool:

@@ -23,7 +23,7 @@ _COLUMN_NUMBER: Final = re.compile(r"[-+]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][+-
 _MAY_BE_THOUSANDS: Final = re.compile(r"-?[1-9][0-9]{0,2}\.[0-9]{3}")
 _NANOSECONDS: Final = re.compile(r"[.,][0-9]{7}")
 """Python would drop these digits, and two times would get one key."""
-TRUTH_KEYS: Final = {"True": "true", "TRUE": "true", "False": "false", "FALSE": "false"}
+TRUTH_KEYS: Final = frozendict({"True": "true", "TRUE": "true", "False": "false", "FALSE": "false"})
 _DECLARE_KEY: Final = "write string(FIELD) for a code, or decimal(FIELD) for a number"
 _GIVE_KEY: Final = 'refuse or filter such data first, or write default(x, "") if it belongs together'
 _MAX_KEY_EXPONENT: Final = 1000

@@ -7,7 +7,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 _PLAIN_PORTS: Final = {"http": 80, "amqp": 5672, "smtp": 25, "ldap": 389, "postgresql": 5432, "postgres": 5432}
-_TLS_PORTS: Final = {"https": 443, "amqps": 5671, "smtps": 465, "ldaps": 636}
+_TLS_PORTS: Final = frozendict({"https": 443, "amqps": 5671, "smtps": 465, "ldaps": 636})
 _ENCRYPTED_SCHEMES: Final = frozenset({*_TLS_PORTS, "mqtts", "stomps", "imaps", "ftps", "sftp", "wss", "rediss"})
 
 

@@ -43,7 +43,7 @@ class Properties(Struct, frozen=True):
 
 _FIELDS: Final = [(0x8000 >> index, name) for index, name in enumerate(Properties.__struct_fields__[:-3])]
 """The flag of each property, in the order in which they are encoded."""
-_FLAGS: Final = {name: flag for flag, name in _FIELDS}
+_FLAGS: Final = frozendict({name: flag for flag, name in _FIELDS})
 
 
 class TooLong(ValueError):

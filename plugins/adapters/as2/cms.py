@@ -23,18 +23,18 @@ from esb_plugins.adapters.as2 import ber
 from esb_plugins.adapters.as2.keyring import Identity, Keyring
 from esb_plugins.adapters.as2.mime import TooLarge, Unreadable
 
-HASHES: Final[dict[str, hashes.HashAlgorithm]] = {
-    "sha1": hashes.SHA1(),
-    "sha224": hashes.SHA224(),
-    "sha256": hashes.SHA256(),
-    "sha384": hashes.SHA384(),
-    "sha512": hashes.SHA512(),
-}
+HASHES: Final[frozendict[str, hashes.HashAlgorithm]] = frozendict(
+    sha1=hashes.SHA1(),
+    sha224=hashes.SHA224(),
+    sha256=hashes.SHA256(),
+    sha384=hashes.SHA384(),
+    sha512=hashes.SHA512(),
+)
 _AES: Final = ("aes128_cbc", "aes192_cbc", "aes256_cbc")
-_REFUSED_TYPES: Final = {
-    "authenticated_enveloped_data": "AES-GCM is not supported. The partner must encrypt with AES in CBC mode",
-    "signed_data": "opaque signatures are not supported. The partner must sign as multipart/signed",
-}
+_REFUSED_TYPES: Final = frozendict(
+    authenticated_enveloped_data="AES-GCM is not supported. The partner must encrypt with AES in CBC mode",
+    signed_data="opaque signatures are not supported. The partner must sign as multipart/signed",
+)
 _SET_TAG: Final = b"\x31"
 _BINARY: Final = pkcs7.PKCS7Options.Binary
 

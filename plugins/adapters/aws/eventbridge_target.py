@@ -15,7 +15,7 @@ from esb import Context, Delivery, MaybeSent, OptionError, Receipt, Rejected, Te
 
 MAX_BYTES: Final = 999_999
 """For one entry, and for all entries of a request: "less than 1 MB"."""
-MAX_CHARS: Final = {"source": 256, "detail_type": 128}
+MAX_CHARS: Final = frozendict({"source": 256, "detail_type": 128})
 MAX_DEPTH: Final = 1000
 BUS_CHECK_INTERVAL_S: Final = 60.0
 

@@ -49,17 +49,17 @@ with socket.create_connection(sys.argv[1].split(":")) as peer:
 sys.exit(code[0]) if code else os.kill(os.getpid(), 9)
 """
 """Passes its input to the peer, and ends with the exit code that it gets. Without one it is killed."""
-_CODE_OF_MOVE: Final = {"yes": b"\0", "no": b"\1", "later": bytes([75]), "close": b""}
+_CODE_OF_MOVE: Final = frozendict({"yes": b"\0", "no": b"\1", "later": bytes([75]), "close": b""})
 
 OutcomeClass = Literal["delivered", "transient", "throttled", "auth", "permanent", "unknown"]
-_ERROR_TYPES: Final[Mapping[str, type[DeliveryError]]] = {
-    "transient": Unavailable,
-    "throttled": Throttled,
-    "auth": Unauthorized,
-    "permanent": Rejected,
-    "unknown": MaybeSent,
-}
-_DEFAULT_EXIT_CODES: Final[Mapping[str, OutcomeClass]] = {"0": "delivered", "75": "transient", "77": "auth"}
+_ERROR_TYPES: Final[Mapping[str, type[DeliveryError]]] = frozendict(
+    transient=Unavailable,
+    throttled=Throttled,
+    auth=Unauthorized,
+    permanent=Rejected,
+    unknown=MaybeSent,
+)
+_DEFAULT_EXIT_CODES: Final[Mapping[str, OutcomeClass]] = frozendict({"0": "delivered", "75": "transient", "77": "auth"})
 """The meaning of exit codes in sysexits.h: 75 is a temporary failure, 77 a missing permission."""
 
 

@@ -33,7 +33,7 @@ IDLE_TIMEOUT_S: Final = 4.0
 """Time after which an idle connection is closed, unless the server sends Keep-Alive. Many servers close theirs after
 five seconds, and a request on a closing connection has an unknown outcome."""
 
-_DEFAULT_HEADERS: Final = {"user-agent": "User-Agent: esb", "accept-encoding": "Accept-Encoding: identity"}
+_DEFAULT_HEADERS: Final = frozendict({"user-agent": "User-Agent: esb", "accept-encoding": "Accept-Encoding: identity"})
 _PROXY_REFUSALS: Final = (403, 407, 502, 503)
 _KEEP_ALIVE_TIMEOUT: Final = re.compile(r"timeout=(\d+)")
 

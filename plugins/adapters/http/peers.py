@@ -12,7 +12,7 @@ from esb_plugins.adapters.peer_moves import next_move
 
 from esb import Script, SourcePeer, Verdict, serve_streams
 
-_STATUS_OF_MOVE: Final = {"yes": 200, "no": 422, "later": 503}
+_STATUS_OF_MOVE: Final = frozendict({"yes": 200, "no": 422, "later": 503})
 _JSON: Final = {"Content-Type": "application/json"}
 
 

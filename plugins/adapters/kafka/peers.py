@@ -42,7 +42,7 @@ MAX_VERSIONS: Final = {
     API_VERSIONS: 3,
     PRODUCER_ID: 0,
 }
-ERRORS: Final = {"no": 10, "later": 19}
+ERRORS: Final = frozendict({"no": 10, "later": 19})
 """MESSAGE_TOO_LARGE and NOT_ENOUGH_REPLICAS."""
 
 

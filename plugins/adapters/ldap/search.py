@@ -15,7 +15,7 @@ from esb import Context, Delivery, Receipt, Rejected, Reply, Unauthorized, Unava
 PAGE_ENTRIES: Final = 500
 MAX_RESPONSE_BYTES: Final = 10_000_000
 _PAGED_RESULTS: Final = "1.2.840.113556.1.4.319"
-_SCOPES: Final = {"sub": "SUBTREE", "one": "LEVEL", "base": "BASE"}
+_SCOPES: Final = frozendict({"sub": "SUBTREE", "one": "LEVEL", "base": "BASE"})
 _OVER_A_LIMIT: Final = frozenset({4, 11})
 """The results sizeLimitExceeded and adminLimitExceeded."""
 _MISSING_RIGHT: Final = 50

@@ -31,7 +31,7 @@ _WORD_BYTES: Final = 39
 _NEEDS_NO_ENCODING: Final = re.compile(r"(?!.*=\?)[ -~]{0,900}")
 _MEDIA_TYPE: Final = re.compile(r"(?!multipart/|message/)[a-z0-9.+_-]{1,100}/[a-z0-9.+_-]{1,100}")
 _DECLARED: Final = re.compile(r"""\A(\ufeff?<\?xml\s[^>]{0,100}?encoding\s*=\s*["'])(?!(?i:utf-8))[\w.-]+""")
-_ADDRESS_HEADERS: Final = {"from_": "From", "to": "To", "cc": "Cc", "reply_to": "Reply-To"}
+_ADDRESS_HEADERS: Final = frozendict({"from_": "From", "to": "To", "cc": "Cc", "reply_to": "Reply-To"})
 
 
 class Mail(Struct, frozen=True):

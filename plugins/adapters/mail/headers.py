@@ -29,7 +29,7 @@ _LABELS: Final = {
     "iso8859-6": "iso-8859-6-i iso-8859-6-e",
     "utf-8": "ascii unknown-8bit x-unknown unicode-1-1-utf-8",
 }
-_ENCODINGS: Final = {label: encoding for encoding, labels in _LABELS.items() for label in labels.split()}
+_ENCODINGS: Final = frozendict({label: encoding for encoding, labels in _LABELS.items() for label in labels.split()})
 """The encoding that a label, or its name in Python, stands for. Mail programs write the label of an old charset for its
 successor, as the WHATWG Encoding Standard describes."""
 _UNDECLARED: Final = re.compile("[\udc80-\udcff]|\x1b\\$")

@@ -10,7 +10,7 @@ from typing import Final
 WINDOWS_SIGNS: Final = "esb-windows-signs"
 """The value of `errors` with which `bytes.decode` reads these signs. Any other fault raises, as with "strict"."""
 
-_FIRST_BYTES: Final = {"euc_jp": 0xA1, "iso2022_jp_ext": 0x21}
+_FIRST_BYTES: Final = frozendict({"euc_jp": 0xA1, "iso2022_jp_ext": 0x21})
 """The byte that stands for the first row, and for the first cell of a row."""
 _CELLS: Final = 94
 _TO_MAIN_TABLE: Final = (b"\x1b$B", b"\x1b$@")

@@ -32,7 +32,7 @@ from esb import (
 MAX_MAIL_BYTES: Final = Size(40_000_000)
 """Room for attachments of 25 MiB in Base64, which are 36 MB, and for a text."""
 
-_PORTS: Final = {"smtp": 25, "smtps": 465, "imap": 143, "imaps": 993}
+_PORTS: Final = frozendict({"smtp": 25, "smtps": 465, "imap": 143, "imaps": 993})
 _LOOPBACK: Final = re.compile(r"localhost|127(\.\d+){3}|::1")
 _OWN_HEADERS: Final = re.compile(r"from|to|cc|bcc|reply-to|subject|date|message-id|mime-version|content-.*|esb-.*")
 

@@ -17,7 +17,7 @@ from esb import Connection, Frames, Script, SourcePeer, Unavailable, Verdict, co
 
 LOOPBACK: Final = "127.0.0.1"
 _LINES: Final = Frames(end=b"\r\n")
-_ANSWERS: Final = {"yes": b"250 OK", "no": b"554 Refused", "later": b"451 Later"}
+_ANSWERS: Final = frozendict({"yes": b"250 OK", "no": b"554 Refused", "later": b"451 Later"})
 _VERDICTS: Final[Mapping[bytes, Verdict]] = {b"2": "yes", b"4": "later", b"5": "no"}
 
 

@@ -17,9 +17,9 @@ PUBACK = 4
 SUBSCRIBE = 8
 PINGREQ = 12
 DISCONNECT = 14
-_LOGIN: Final = {"user": "esb", "password": "secret:broker"}
+_LOGIN: Final = frozendict({"user": "esb", "password": "secret:broker"})
 _PASSWORD: Final = Sample(body=b"").secret.encode()
-_REASONS: Final = {"no": b"\x90", "later": b"\x80"}
+_REASONS: Final = frozendict({"no": b"\x90", "later": b"\x80"})
 
 
 def packet(first: int, content: bytes) -> bytes:

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from esb import OptionError
 
-DEFAULT_PORTS: Final = {"sftp": 22, "ftp": 21, "ftps": 21, "smb": 445}
+DEFAULT_PORTS: Final = frozendict({"sftp": 22, "ftp": 21, "ftps": 21, "smb": 445})
 IMPLICIT_TLS_PORT: Final = 990
 SMB_HINT: Final = """write "smb://SERVER/SHARE/FOLDER", and user = 'DOMAIN\\NAME' beside it"""
 

@@ -48,7 +48,7 @@ _STATUS_NAMES: Final = {
 }
 _CONNECTION_ERRORS: Final = (asyncssh.SFTPConnectionLost, asyncssh.SFTPNoConnection, asyncssh.SFTPBadMessage)
 _LONG_NAME: Final = re.compile(rb"([-dl])[-r][-w]")
-_TYPES: Final = {b"-": FILEXFER_TYPE_REGULAR, b"d": FILEXFER_TYPE_DIRECTORY, b"l": FILEXFER_TYPE_SYMLINK}
+_TYPES: Final = frozendict({b"-": FILEXFER_TYPE_REGULAR, b"d": FILEXFER_TYPE_DIRECTORY, b"l": FILEXFER_TYPE_SYMLINK})
 _FIRST_READ_BYTES: Final = 16_384
 _LEGACY_KEYS: Final = (b"ssh-rsa", b"ssh-dss")
 _LEGACY_ALGORITHMS: Final[dict[str, Any]] = {

@@ -31,7 +31,7 @@ CREDIT_BYTES: Final = 65_536
 _SHARE_ALL: Final = ShareAccess.FILE_SHARE_READ | ShareAccess.FILE_SHARE_WRITE | ShareAccess.FILE_SHARE_DELETE
 _VISIBLE: Final = struct.pack("<32xI4x", FileAttributes.FILE_ATTRIBUTE_ARCHIVE)
 """The basic information of a file that keeps its times."""
-_LINK_TAGS: Final = {0xA000000C: IS_LINK, 0xA0000003: "it is a junction", 0x8000000A: "it is a DFS link"}
+_LINK_TAGS: Final = frozendict({0xA000000C: IS_LINK, 0xA0000003: "it is a junction", 0x8000000A: "it is a DFS link"})
 """Other reparse points are ordinary files, such as deduplicated ones."""
 
 

@@ -20,8 +20,8 @@ MAX_HEADER_BLOCKS: Final = 100
 _ROOT_OF_ENCODING: Final = "{http://schemas.xmlsoap.org/soap/encoding/}root"
 """The attribute that is 0 for a value of a reference in rpc/encoded."""
 NOT_XML: Final = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
-_CODES_OF_1_1: Final = {"Sender": "Client", "Receiver": "Server", "DataEncodingUnknown": "Client"}
-_CODES_OF_1_2: Final = {"Client": "Sender", "Server": "Receiver"}
+_CODES_OF_1_1: Final = frozendict({"Sender": "Client", "Receiver": "Server", "DataEncodingUnknown": "Client"})
+_CODES_OF_1_2: Final = frozendict({"Client": "Sender", "Server": "Receiver"})
 _CODES: Final = ("Sender", "Receiver", "VersionMismatch", "MustUnderstand", "DataEncodingUnknown")
 
 
@@ -56,8 +56,8 @@ SOAP_1_2: Final = SoapVersion(
     "role",
     ("", f"{_ENVELOPE_1_2}/role/next", f"{_ENVELOPE_1_2}/role/ultimateReceiver"),
 )
-VERSIONS: Final[Mapping[str, SoapVersion]] = {"1.1": SOAP_1_1, "1.2": SOAP_1_2}
-_BY_TAG: Final = {version.tag("Envelope"): version for version in VERSIONS.values()}
+VERSIONS: Final[Mapping[str, SoapVersion]] = frozendict({"1.1": SOAP_1_1, "1.2": SOAP_1_2})
+_BY_TAG: Final = frozendict({version.tag("Envelope"): version for version in VERSIONS.values()})
 _PROTOCOL_NAMESPACES: Final = (SOAP_1_1.namespace, SOAP_1_2.namespace, WSA, WSSE, WSU)
 
 

@@ -43,7 +43,7 @@ WSDL: Final = """\
 """
 
 LOOPBACK: Final = "127.0.0.1"
-_VERDICTS: Final[Mapping[int, Verdict]] = {200: "yes", 429: "later", 503: "later"}
+_VERDICTS: Final[Mapping[int, Verdict]] = frozendict({200: "yes", 429: "later", 503: "later"})
 
 
 async def _play(script: Script, request: web.BaseRequest) -> web.Response:

@@ -51,7 +51,7 @@ from esb import (
     one_line,
 )
 
-_CODE_NAMES: Final = {"Sender": ("Sender", "Client"), "Receiver": ("Receiver", "Server")}
+_CODE_NAMES: Final = frozendict({"Sender": ("Sender", "Client"), "Receiver": ("Receiver", "Server")})
 _KNOWN_TAGS: Final[Mapping[str, OutcomeClass]] = {
     NOT_DELIVERED: "permanent",
     NO_RESPONSE: "unknown",
@@ -60,31 +60,31 @@ _KNOWN_TAGS: Final[Mapping[str, OutcomeClass]] = {
 _PROTOCOL_NAMESPACE: Final = re.compile(
     r"http://(?:schemas\.microsoft\.com/(?:net|ws)|schemas\.xmlsoap\.org/ws|docs\.oasis-open\.org|www\.w3\.org/2005/08)/"
 )
-_PROTOCOL_FAULTS: Final[Mapping[str, OutcomeClass]] = {
-    "ServerTooBusy": "throttled",
-    "EndpointUnavailable": "transient",
-    "InternalServiceFault": "transient",
-    "DeserializationFailed": "permanent",
-    "ActionNotSupported": "permanent",
-    "ActionMismatch": "permanent",
-    "DestinationUnreachable": "permanent",
-    "FailedAuthentication": "auth",
-    "InvalidSecurity": "auth",
-    "BadContextToken": "auth",
-}
+_PROTOCOL_FAULTS: Final[Mapping[str, OutcomeClass]] = frozendict(
+    ServerTooBusy="throttled",
+    EndpointUnavailable="transient",
+    InternalServiceFault="transient",
+    DeserializationFailed="permanent",
+    ActionNotSupported="permanent",
+    ActionMismatch="permanent",
+    DestinationUnreachable="permanent",
+    FailedAuthentication="auth",
+    InvalidSecurity="auth",
+    BadContextToken="auth",
+)
 """The subcodes of WCF, WS-Addressing, WS-Trust and WS-SecureConversation. In SOAP 1.1 a subcode replaces the code."""
 _EXCEPTION_DETAIL: Final = "{http://schemas.datacontract.org/2004/07/System.ServiceModel}ExceptionDetail"
 _BODY_EXCEPTIONS: Final = frozenset({"NetDispatcherFaultException"})
 """The exceptions with which WCF says that it cannot read the request."""
 _ADDRESSING_HINT: Final = "compare the WSDL and url with the service, or write addressing = true"
-_HINTS: Final = {
-    "ActionNotSupported": _ADDRESSING_HINT,
-    "DestinationUnreachable": _ADDRESSING_HINT,
-    "MessageAddressingHeaderRequired": "write addressing = true",
-    "ActionMismatch": "the block Action differs from the action of HTTP, so write addressing = true",
-    "InvalidSecurity": "check login, its timestamp = true, and the clock",
-    "BadContextToken": "WS-SecureConversation is not supported, so ask for a port without it",
-}
+_HINTS: Final = frozendict(
+    ActionNotSupported=_ADDRESSING_HINT,
+    DestinationUnreachable=_ADDRESSING_HINT,
+    MessageAddressingHeaderRequired="write addressing = true",
+    ActionMismatch="the block Action differs from the action of HTTP, so write addressing = true",
+    InvalidSecurity="check login, its timestamp = true, and the clock",
+    BadContextToken="WS-SecureConversation is not supported, so ask for a port without it",
+)
 
 MEDIA_TYPE: Final = "application/xml"
 

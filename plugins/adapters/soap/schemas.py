@@ -19,7 +19,7 @@ from esb import DecodeError, ElementOrder, EncodeError, Invalid, is_secret, one_
 
 Name = tuple[str, str]
 """The kind of a declaration (`type`, `element`, `group`, ...) and its tag."""
-_KINDS: Final = {"complexType": "type", "simpleType": "type"}
+_KINDS: Final = frozendict({"complexType": "type", "simpleType": "type"})
 _TYPE_ATTRIBUTES: Final = ("type", "base", "itemType", "memberTypes")
 
 RPC: Final = "urn:esb:rpc"

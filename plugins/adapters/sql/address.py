@@ -10,14 +10,14 @@ from esb import OptionError
 
 Kind = Literal["postgresql", "mariadb", "sqlite", "odbc"]
 
-_SCHEMES: Final[dict[str, Kind]] = {
-    "postgresql": "postgresql",
-    "postgres": "postgresql",
-    "mariadb": "mariadb",
-    "mysql": "mariadb",
-    "sqlite": "sqlite",
-    "odbc": "odbc",
-}
+_SCHEMES: Final[frozendict[str, Kind]] = frozendict(
+    postgresql="postgresql",
+    postgres="postgresql",
+    mariadb="mariadb",
+    mysql="mariadb",
+    sqlite="sqlite",
+    odbc="odbc",
+)
 _HINT: Final = (
     'write "postgresql://USER@HOST/NAME", "mariadb://USER@HOST/NAME" or "sqlite:///FILE". '
     'For SQL Server, Oracle and other databases, write "odbc:DSN=NAME"'

@@ -27,7 +27,7 @@ _AS_TEXT: Final[Mapping[Trait, str]] = {
     "required date": "CAST({} AS CHAR)",
     "seven digits": "CAST({} AS varchar(27))",
 }
-_AS_NUMBER: Final[Mapping[Trait, str]] = {"numbered": "{} + 0", "single": "{} + 0e0"}
+_AS_NUMBER: Final[Mapping[Trait, str]] = frozendict({"numbered": "{} + 0", "single": "{} + 0e0"})
 _SEVEN_DIGITS: Final = re.compile(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d{6}[1-9]")
 _NO_FRACTION: Final = re.compile(r"\.0+$")
 _HALF_MILLISECOND: Final = timedelta(microseconds=500)

@@ -31,10 +31,10 @@ _NO_ROWS: Final = (b"\x01", b"\x03def\0\0\0\x01a\0\x0c" + struct.pack("<HIBHB2x"
 _SELECT_ID = 1
 _OTHER_ID = 2
 _SET_ID = 3
-_REFUSALS: Final = {
-    "no": b"\xff" + struct.pack("<H", 1062) + b"#23000a constraint has failed",
-    "later": b"\xff" + struct.pack("<H", 1213) + b"#40001a deadlock was found",
-}
+_REFUSALS: Final = frozendict(
+    no=b"\xff" + struct.pack("<H", 1062) + b"#23000a constraint has failed",
+    later=b"\xff" + struct.pack("<H", 1213) + b"#40001a deadlock was found",
+)
 
 
 @asynccontextmanager

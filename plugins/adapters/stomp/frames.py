@@ -13,7 +13,7 @@ _NEEDED_HEADERS: Final = (b"subscription:", b"message-id:", b"ack:", b"content-l
 """These are enough to find the end of a message, and to name it."""
 _NOT_ESCAPED: Final = ("CONNECT", "CONNECTED")
 _ESCAPES: Final = str.maketrans({"\\": "\\\\", "\n": "\\n", "\r": "\\r", ":": "\\c"})
-_UNESCAPED: Final = {"\\\\": "\\", "\\n": "\n", "\\r": "\r", "\\c": ":"}
+_UNESCAPED: Final = frozendict({"\\\\": "\\", "\\n": "\n", "\\r": "\r", "\\c": ":"})
 _ESCAPE: Final = re.compile(r"\\[\\nrc]")
 _SPECIAL: Final = re.compile(r"[\\\n\r:]")
 _HEAD_END: Final = re.compile(rb"\n\r?\n")

@@ -11,7 +11,7 @@ from esb_plugins.adapters.stomp.frames import Frame, FrameParser, encode
 
 from esb import Sample, Script, SourcePeer, Verdict, serve_stand_in
 
-_LOGIN: Final = {"user": "esb", "password": "secret:broker"}
+_LOGIN: Final = frozendict({"user": "esb", "password": "secret:broker"})
 _PASSWORD: Final = Sample(body=b"").secret
 _REFUSALS: Final = {"no": "AMQ339031 Error handling send", "later": "AMQ339011 Error sending message"}
 

@@ -27,7 +27,7 @@ class Frame(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
 
 FrameName = Literal["stx-etx", "lf", "crlf", "cr", "astm", "astm-64000"]
-_ASTM_TEXT_BYTES: Final = {"astm": 240, "astm-64000": 63_993}
+_ASTM_TEXT_BYTES: Final = frozendict({"astm": 240, "astm-64000": 63_993})
 _NAMED_FRAMES: Final = {
     "stx-etx": Frame(start="<STX>", end="<ETX>"),
     "lf": Frame(end="<LF>"),

@@ -35,7 +35,7 @@ from esb import (
 
 SAMPLE_BODY: Final = b"ST,GS,+0012.50kg"
 SAMPLE_FRAMES: Final = Frames(start=b"\x02", end=b"\x03")
-SAMPLE_OPTIONS: Final = {"frame": "stx-etx", "ack": "<STX>yes<ETX>", "nak": "<STX>no<ETX>"}
+SAMPLE_OPTIONS: Final = frozendict({"frame": "stx-etx", "ack": "<STX>yes<ETX>", "nak": "<STX>no<ETX>"})
 
 
 class TcpSourceOptions(PortOptions, frozen=True, kw_only=True):

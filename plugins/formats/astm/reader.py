@@ -11,7 +11,7 @@ from esb import DecodeError
 
 MESSAGES: Final = "messages"
 POSITION: Final = "at"
-CHILDREN: Final = {"H": ("P", "Q", "S"), "P": ("O",), "O": ("R",)}
+CHILDREN: Final = frozendict({"H": ("P", "Q", "S"), "P": ("O",), "O": ("R",)})
 """The records one level below a record. In the tree, the records below H stand beside it."""
 NOTES: Final = ("C", "M")
 """Comments and manufacturer records belong to the record before them. So do records of unknown types."""

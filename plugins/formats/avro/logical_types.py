@@ -39,12 +39,12 @@ _KINDS: Final = (
     "bytes",
     "string",
 )
-PROMOTIONS: Final[Mapping[str, tuple[str, ...]]] = {
-    "int": ("float", "double"),
-    "long": ("float", "double"),
-    "string": ("bytes",),
-    "bytes": ("string",),
-}
+PROMOTIONS: Final[Mapping[str, tuple[str, ...]]] = frozendict(
+    int=("float", "double"),
+    long=("float", "double"),
+    string=("bytes",),
+    bytes=("string",),
+)
 """The promotions of Avro that change a value."""
 
 

@@ -17,7 +17,7 @@ _MAX_SCHEMA_BYTES: Final = 1_000_000
 _MAX_VALUES_PER_BYTE: Final = 100
 """Values that one byte of data may stand for. Without a limit a few bytes could fill the memory."""
 
-_MIN_BYTES: Final = {"null": 0, "float": 4, "double": 8}
+_MIN_BYTES: Final = frozendict({"null": 0, "float": 4, "double": 8})
 _NAMED_KINDS: Final = ("record", "error", "enum", "fixed")
 _INNER_KEYS: Final = ("type", "items", "values")
 _PRIMITIVES: Final = frozenset(("null", "boolean", "int", "long", "float", "double", "bytes", "string"))

@@ -24,10 +24,10 @@ from esb_plugins.formats.edi.writer import write_tree
 from esb import Dropped, Invalid, Message, Problem, Text, shown, with_charset
 
 _CONTRL_CODES: Final = {"count": "29", "reference": "28", "end": "13", "cut": "13", "letter": "21", "syntax": "18"}
-_MESSAGE_CODES: Final = {"cut": "2", "reference": "3", "count": "4", "letter": "5", "syntax": "5"}
+_MESSAGE_CODES: Final = frozendict({"cut": "2", "reference": "3", "count": "4", "letter": "5", "syntax": "5"})
 _SEGMENTS_IN_ERROR: Final = "5"
-_GROUP_CODES: Final = {"end": "3", "reference": "4", "count": "5"}
-_INTERCHANGE_CODES: Final = {"reference": "001", "count": "021", "end": "023", "cut": "023"}
+_GROUP_CODES: Final = frozendict({"end": "3", "reference": "4", "count": "5"})
+_INTERCHANGE_CODES: Final = frozendict({"reference": "001", "count": "021", "end": "023", "cut": "023"})
 _ACKNOWLEDGEMENTS: Final = ("CONTRL", "997", "999", "TA1")
 _COPIED: Final = ("syntax", "version", "standard", "test", "usage", "decimal_mark", "1.3", "1.4", "1.5")
 _VERSION_999: Final = "005010X231A1"

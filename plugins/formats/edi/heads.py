@@ -14,22 +14,22 @@ from esb import EncodeError, element_text, note_changed_day, read_moment, spell_
 Head = dict[str, str]
 
 ISA_WIDTHS: Final = (2, 10, 2, 10, 2, 15, 2, 15, 6, 4, 1, 5, 9, 1, 1)
-_ISA_DEFAULTS: Final = {
-    "authorization_qualifier": "00",
-    "password_qualifier": "00",
-    "sender_qualifier": "ZZ",
-    "recipient_qualifier": "ZZ",
-    "ack_requested": "0",
-    "usage": "P",
-}
+_ISA_DEFAULTS: Final = frozendict(
+    authorization_qualifier="00",
+    password_qualifier="00",
+    sender_qualifier="ZZ",
+    recipient_qualifier="ZZ",
+    ack_requested="0",
+    usage="P",
+)
 _GROUP_TYPES: Final = {
     "204": "SM", "210": "IM", "214": "QM", "270": "HS", "271": "HB", "276": "HR", "277": "HN", "278": "HI", "810": "IN",
     "820": "RA", "834": "BE", "835": "HP", "837": "HC", "846": "IB", "850": "PO", "855": "PR", "856": "SH", "860": "PC",
     "940": "OW", "945": "SW", "997": "FA", "999": "FA",
 }  # fmt: skip
 """The functional identifier (GS01) of common X12 messages."""
-_STYLE_FIELDS: Final = {"UNB": "decimal_mark", "ISA": "separators"}
-_HINTS: Final = {"date": ". Set it, for example to now"}
+_STYLE_FIELDS: Final = frozendict({"UNB": "decimal_mark", "ISA": "separators"})
+_HINTS: Final = frozendict({"date": ". Set it, for example to now"})
 
 
 def spell_value(value: Any, place: str, decimal_mark: str = ".") -> str:

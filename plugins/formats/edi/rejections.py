@@ -25,27 +25,27 @@ class _Codes(NamedTuple):
         return {"997": self.in_997, "999": self.in_999, "contrl": self.in_contrl}[kind]
 
 
-_SEGMENT_CODES: Final = {
-    "missing": _Codes("3", "3", "13"),
-    "few": _Codes("3", "I8", "13"),
-    "many": _Codes("5", "5", "35"),
-    "unexpected": _Codes("2", "2", "15"),
-}
+_SEGMENT_CODES: Final = frozendict(
+    missing=_Codes("3", "3", "13"),
+    few=_Codes("3", "I8", "13"),
+    many=_Codes("5", "5", "35"),
+    unexpected=_Codes("2", "2", "15"),
+)
 """From data elements 720 and 620 (X12), and 0085 (EDIFACT)."""
 _INVALID_SEGMENT: Final = _Codes(_ELEMENTS_IN_ERROR, _ELEMENTS_IN_ERROR, "12")
-_ELEMENT_CODES: Final = {
-    "missing": _Codes("1", "1", "13"),
-    "few": _Codes("1", "I11", "13"),
-    "many": _Codes("3", "12", "35"),
-    "unexpected": _Codes("3", "I10", "15"),
-    "parts": _Codes("3", "13", "16"),
-    "short": _Codes("4", "4", "40"),
-    "long": _Codes("5", "5", "39"),
-    "type": _Codes("6", "6", "37"),
-    "pattern": _Codes("6", "I12", "12"),
-    "date": _Codes("8", "8", "12"),
-    "time": _Codes("9", "9", "12"),
-}
+_ELEMENT_CODES: Final = frozendict(
+    missing=_Codes("1", "1", "13"),
+    few=_Codes("1", "I11", "13"),
+    many=_Codes("3", "12", "35"),
+    unexpected=_Codes("3", "I10", "15"),
+    parts=_Codes("3", "13", "16"),
+    short=_Codes("4", "4", "40"),
+    long=_Codes("5", "5", "39"),
+    type=_Codes("6", "6", "37"),
+    pattern=_Codes("6", "I12", "12"),
+    date=_Codes("8", "8", "12"),
+    time=_Codes("9", "9", "12"),
+)
 """From data elements 723 and 621 (X12), and 0085 (EDIFACT)."""
 _INVALID_VALUE: Final = _Codes("7", "7", "12")
 

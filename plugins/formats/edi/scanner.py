@@ -22,7 +22,7 @@ _OPENING_BYTES: Final = 512
 _RUN_BYTES: Final = 65_536
 _GAP: Final = re.compile(r"(?>[ \t\r\n\0\x1a]++|\xef\xbb\xbf)*+")
 _LINE_BREAK: Final = re.compile(r"[\r\n]")
-_BINARY: Final = {"BIN": 1, "BDS": 2}
+_BINARY: Final = frozendict({"BIN": 1, "BDS": 2})
 """The segments of X12 with binary data, and the element with their length."""
 
 FaultKind = Tolerated | Literal["cut", "syntax", "letter"]

@@ -184,7 +184,7 @@ X12: Final = Standard(
     lone="TA1",
 )
 
-STANDARDS: Final = {"edifact": EDIFACT, "x12": X12}
+STANDARDS: Final = frozendict({"edifact": EDIFACT, "x12": X12})
 
 
 def keeps_line_breaks(option: str | None, interchange: Mapping[str, str]) -> bool:

@@ -124,7 +124,7 @@ def _number_text(segment: Segment, element: int, component: int) -> str:
     return text
 
 
-_CNT: Final[dict[str, _Total]] = {"1": _sum_of_quantities, "2": partial(_count, "LIN")}
+_CNT: Final[frozendict[str, _Total]] = frozendict({"1": _sum_of_quantities, "2": partial(_count, "LIN")})
 """By control qualifier (data element 6069)."""
 _CTT_TOTALS: Final[dict[str, dict[tuple[int, int], _Total]]] = {
     kind: {(1, 1): partial(_count, counted), **({(2, 1): partial(_hash_total, tag, element)} if tag else {})}

@@ -23,7 +23,7 @@ _LEVEL_NAMES: Final = {
     "EV": "event", "SS": "service",
 }  # fmt: skip
 """By HL03 (data element 735)."""
-_LOOP_NAMES: Final = {"CLM": "claim", "CLP": "claim", "TRN": "claim", "LX": "line", "SVC": "line"}
+_LOOP_NAMES: Final = frozendict({"CLM": "claim", "CLP": "claim", "TRN": "claim", "LX": "line", "SVC": "line"})
 _DETAIL_TAGS: Final = frozenset({"CLM", "EB", "EQ"})
 """The loops that end the description of a person."""
 _OWN_FIELDS: Final = ("level", "segments", "children", "parents")

@@ -15,7 +15,7 @@ _ENCODINGS: Final = {
     "ISO IR87": "iso2022_jp", "ISO IR159": "iso2022_jp_2", "GB 18030-2000": "gb18030", "KS X 1001": "euc_kr",
     "BIG-5": "big5", "ISO IR6": "ascii",
 }  # fmt: skip
-WINDOWS_SUPERSETS: Final = {"iso8859-1": "cp1252", "iso8859-9": "cp1254"}
+WINDOWS_SUPERSETS: Final = frozendict({"iso8859-1": "cp1252", "iso8859-9": "cp1254"})
 """Programs of Windows send these encodings under the name of the first. They only have letters in place of controls."""
 _CONTROL_BYTE: Final = re.compile(rb"[\x80-\x9f]")
 

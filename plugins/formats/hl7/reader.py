@@ -27,13 +27,13 @@ _MANY_SEGMENTS: Final = 1000
 _MAX_SNAPSHOT_BYTES: Final = 262_144
 """A larger message is not held a second time: the writer reads its fields again."""
 _MAX_SHARED_TEXTS: Final = 10_000
-_PREDECESSORS: Final = {
-    "FHS": ("",),
-    "BHS": ("", "FHS", "BTS"),
-    "MSH": ("", "FHS", "BHS", "MSH"),
-    "BTS": ("BHS", "MSH"),
-    "FTS": ("FHS", "BHS", "MSH", "BTS"),
-}
+_PREDECESSORS: Final = frozendict(
+    FHS=("",),
+    BHS=("", "FHS", "BTS"),
+    MSH=("", "FHS", "BHS", "MSH"),
+    BTS=("BHS", "MSH"),
+    FTS=("FHS", "BHS", "MSH", "BTS"),
+)
 """The blocks that may precede each block; "" is the beginning of the body."""
 
 

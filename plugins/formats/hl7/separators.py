@@ -19,7 +19,7 @@ MAX_NUMBER: Final = 9999
 """The highest number of a field or a component, unless there are as many of them as in a waveform."""
 _NUMBER: Final = re.compile("[1-9][0-9]{0,8}")
 _KEYS: Final = tuple(map(str, range(100)))
-_USUAL_NUMBERS: Final = {key: number for number, key in enumerate(_KEYS) if number}
+_USUAL_NUMBERS: Final = frozendict({key: number for number, key in enumerate(_KEYS) if number})
 _PIECE_CHARS: Final = 65_536
 _CONTROLS: Final = "".join(chr(code) for code in range(32) if code != 9)
 FORMATTED: Final = "formatted"

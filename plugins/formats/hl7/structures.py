@@ -27,17 +27,17 @@ _EVENTS: Final = {
 }  # fmt: skip
 """Events that share a structure (table 0354). Any other event has the first structure of its message type."""
 _SHARED: Final = {f"{name[:3]}_{event}": name for name, events in _EVENTS.items() for event in events.split()}
-_SHARED_TYPES: Final = {
-    "LSR": "LSU",
-    "PIN": "RQI",
-    "QSX": "QCN",
-    "SCN": "SDR",
-    "SDN": "SDR",
-    "SLN": "SLR",
-    "SMD": "SDR",
-    "STI": "SLR",
-    "TCR": "TCU",
-}
+_SHARED_TYPES: Final = frozendict(
+    LSR="LSU",
+    PIN="RQI",
+    QSX="QCN",
+    SCN="SDR",
+    SDN="SDR",
+    SLN="SLR",
+    SMD="SDR",
+    STI="SLR",
+    TCR="TCU",
+)
 _ORDER_HEADS: Final = ("OBR", "RXA", "RXD", "RXE", "RXG", "RXO")
 _ORDER_DETAILS: Final = ("OBR", "RXO", "RXE")
 """A second one of these begins another order, also when the sender has left out its ORC."""

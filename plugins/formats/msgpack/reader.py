@@ -15,7 +15,7 @@ MAX_VALUE_BYTES: Final = 64_000_000
 
 _MAX_INT64: Final = 2**63 - 1
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
-_CONSTANTS: Final[dict[int, Any]] = {0xC0: None, 0xC2: False, 0xC3: True}
+_CONSTANTS: Final[frozendict[int, Any]] = frozendict({0xC0: None, 0xC2: False, 0xC3: True})
 _NUMBER_FORMATS: Final = (
     ("bytes", "BHI"),
     ("extension", "BHI"),

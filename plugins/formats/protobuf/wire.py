@@ -16,7 +16,7 @@ _WIRE_TYPES: Final = {
     **dict.fromkeys((Field.TYPE_STRING, Field.TYPE_BYTES, Field.TYPE_MESSAGE), _SIZED),
     Field.TYPE_GROUP: _GROUP,
 }
-_UNSIGNED_LIMITS: Final = {Field.TYPE_BOOL: 2, Field.TYPE_UINT32: 2**32, Field.TYPE_SINT32: 2**32}
+_UNSIGNED_LIMITS: Final = frozendict({Field.TYPE_BOOL: 2, Field.TYPE_UINT32: 2**32, Field.TYPE_SINT32: 2**32})
 
 
 def read_varint(data: bytes, at: int, end: int) -> tuple[int, int]:

@@ -19,7 +19,7 @@ _LITERAL: Final = re.compile(r'"[^"]*"|[\\_*].|\[[^\]]*\]')
 _MASK_TOKEN: Final = re.compile(r'([0#])|"([^"]*)"|\\(.)|([-+ /()])|[_*].|\[[^\]]*\]')
 _NUMBER_SIGNS: Final = re.compile(r"#|^[^.,:ymdhs]*0(?!0?:)|(?<![:0])0+[.,]0|general|standard")
 _CONDITION: Final = re.compile(r"\[(<=|>=|<>|<|>|=)(-?\d+(?:\.\d+)?)]")
-_COMPARISONS: Final = {"<=": le, ">=": ge, "<>": ne, "<": lt, ">": gt, "=": eq}
+_COMPARISONS: Final = frozendict({"<=": le, ">=": ge, "<>": ne, "<": lt, ">": gt, "=": eq})
 _ASIAN_TIMES: Final = (32, 33)
 _ASIAN_DATES: Final = (*range(27, 37), *range(50, 59), *range(71, 82))
 """Built-in formats whose code depends on the language."""

@@ -34,7 +34,7 @@ _IS_TOO_DEEP: Final = f"boolean({'*/' * 255}*)"
 
 _UTF16_BOMS: Final = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 _UTF32_BOMS: Final = (codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE)
-_UTF16_STARTS: Final = {"utf-16-le": b"<\0", "utf-16-be": b"\0<"}
+_UTF16_STARTS: Final = frozendict({"utf-16-le": b"<\0", "utf-16-be": b"\0<"})
 _CTRL_Z: Final = b"\x1a"
 _MAX_END_BYTES: Final = 200
 """Ctrl-Z at the end of a document can be repeated, to fill up a block of 128 bytes."""

@@ -12,7 +12,7 @@ from esb import EncodeError
 
 _SCHEMA: Final = "http://www.w3.org/2001/XMLSchema"
 _ENVELOPE_1_2: Final = "http://www.w3.org/2003/05/soap-envelope"
-_USUAL_PREFIXES: Final = {"xs": _SCHEMA, "xsd": _SCHEMA}
+_USUAL_PREFIXES: Final = frozendict({"xs": _SCHEMA, "xsd": _SCHEMA})
 """The prefixes that need no configuration. They apply only to values that are certainly qualified names."""
 _NAME_END: Final = re.compile(r""":[^\W\d][\w.-]*+\s*+["'<]""")
 _PREFIX_END: Final = re.compile(r"""["'>]\s*+([^\W\d][\w.-]*+)\Z""")

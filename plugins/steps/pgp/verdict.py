@@ -13,12 +13,12 @@ _BAD_PASSPHRASE: Final = {11, 177}
 """The numbers of gpg's errors for a wrong and for a missing passphrase."""
 _HIDDEN: Final = ["NO_SECKEY", "0000000000000000"]
 _DAMAGE: Final = ("NODATA", "UNEXPECTED", "BADARMOR", "BADMDC", "DECRYPTION_FAILED", "ERROR", "FAILURE")
-_REFUSED_SIGNATURES: Final = {
-    "BADSIG": "the signature by the key {} does not fit the content",
-    "REVKEYSIG": "it is signed by the key {}, which is revoked",
-    "EXPKEYSIG": "it is signed by the key {}, which has ended. Get the sender's new key",
-    "EXPSIG": "the signature by the key {} has ended",
-}
+_REFUSED_SIGNATURES: Final = frozendict(
+    BADSIG="the signature by the key {} does not fit the content",
+    REVKEYSIG="it is signed by the key {}, which is revoked",
+    EXPKEYSIG="it is signed by the key {}, which has ended. Get the sender's new key",
+    EXPSIG="the signature by the key {} has ended",
+)
 
 
 def check_passphrase(report: Report, secret: str) -> None:

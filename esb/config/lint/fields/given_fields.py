@@ -36,12 +36,12 @@ _PART_FIELDS: Final = ("index", "count", "last", "line")
 _OCCASIONAL: Final = frozenset(("source", name) for name in (*_SENT_FIELDS, *_CALLER_FIELDS))
 """Fields that any route may ask for: `esb send` gives them, or the `auth` of another environment."""
 _KEEP_IN_VARIABLE: Final = 'keep the value in a variable: { set = { "local.NAME" = ... } }'
-_GIVERS: Final = {
-    "source": "no source or step gives",
-    "part": "no split gives",
-    "parent": "no split carries",
-    "var": "[var] does not have",
-}
+_GIVERS: Final = frozendict(
+    source="no source or step gives",
+    part="no split gives",
+    parent="no split carries",
+    var="[var] does not have",
+)
 
 
 class Unknown(NamedTuple):

@@ -13,7 +13,7 @@ from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.config.ways import steps_of
 from esb.expressions.syntax.syntax_tree import Index, Name, Select
 
-_KINDS: Final = {"dates": "date", "true": "bool", "false": "bool"}
+_KINDS: Final = frozendict({"dates": "date", "true": "bool", "false": "bool"})
 """The options, each with the type of the values that it spells."""
 _TEXTS_AND_NUMBERS: Final = ("string", "int", "uint", "double", "decimal")
 

@@ -29,22 +29,22 @@ CALLER_KEYS: Final = {
     "oidc": {"oidc", "id", "secret", "scope", "algorithms", "tls", *_OPENID_KEYS},
     "plugin": {"plugin", "options"},
 }
-STRUCTURED_KEYS: Final[Mapping[str, tuple[Any, str]]] = {
-    "users": (dict[str, str], '{ acme = "secret:acme" }'),
-    "certificates": (dict[str, str], '{ acme = "DNS:erp.acme.example" }'),
-    "scopes": (dict[str, tuple[str, ...]], '{ acme = ["orders.write"] }'),
-    "audience": (str | tuple[str, ...], '"orders-api"'),
-    "issuer": (str | tuple[str, ...], '"https://login.example.org"'),
-    "access_token_issuer": (str | tuple[str, ...], '"https://sts.windows.net/TENANT/"'),
-    "scope_claim": (str | tuple[str, ...], '["scp", "roles"]'),
-    "ldap": (str | tuple[str, ...], '["ldaps://dc1.example.org", "ldaps://dc2.example.org"]'),
-    "id_tokens": (bool, "true"),
-    "distribution_groups": (bool, "false"),
-    "algorithms": (tuple[str, ...], '["RS256"]'),
-    "options": (dict[str, Any], '{ url = "..." }'),
-}
+STRUCTURED_KEYS: Final[Mapping[str, tuple[Any, str]]] = frozendict(
+    users=(dict[str, str], '{ acme = "secret:acme" }'),
+    certificates=(dict[str, str], '{ acme = "DNS:erp.acme.example" }'),
+    scopes=(dict[str, tuple[str, ...]], '{ acme = ["orders.write"] }'),
+    audience=(str | tuple[str, ...], '"orders-api"'),
+    issuer=(str | tuple[str, ...], '"https://login.example.org"'),
+    access_token_issuer=(str | tuple[str, ...], '"https://sts.windows.net/TENANT/"'),
+    scope_claim=(str | tuple[str, ...], '["scp", "roles"]'),
+    ldap=(str | tuple[str, ...], '["ldaps://dc1.example.org", "ldaps://dc2.example.org"]'),
+    id_tokens=(bool, "true"),
+    distribution_groups=(bool, "false"),
+    algorithms=(tuple[str, ...], '["RS256"]'),
+    options=(dict[str, Any], '{ url = "..." }'),
+)
 """The keys whose value is not one text, with their type and an example."""
-_FIELDS: Final = {"users": "callers", "certificates": "callers", "ldap": "servers"}
+_FIELDS: Final = frozendict({"users": "callers", "certificates": "callers", "ldap": "servers"})
 _DISTINGUISHED_NAME: Final = re.compile(r"[^=]+=.+,.+=.+")
 
 

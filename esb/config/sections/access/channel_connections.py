@@ -7,7 +7,7 @@ from esb.config.sections.access.connection_paths import join_address
 from esb.config.toml.keys import CONNECTION
 from esb.errors import OptionError
 
-CHANNEL_KIND_OF_ADAPTER: Final = {"smtp": "smtp", "http": "webhook"}
+CHANNEL_KIND_OF_ADAPTER: Final = frozendict({"smtp": "smtp", "http": "webhook"})
 _USED: Final = frozenset({"user", "password", "starttls", "from", "to", "headers", "proxy", "ca", "timeout"})
 _REFUSED: Final = ("auth", "cert", "key", "server_name", "proxy_login")
 """Keys of a login that a channel cannot follow. To ignore one would show only when an alert is not sent."""

@@ -29,10 +29,10 @@ Values = Mapping[str, Any]
 POOL_SIZE: Final = "pool_size"
 _KINDS: Final[tuple[Kind, ...]] = ("target", "source")
 _CERTIFICATES: Final = frozenset({"ca", "cert", "key"})
-BUS_KEYS: Final = {
-    "source": keys.SOURCE - {"name"},
-    "target": keys.TARGET - NOT_INHERITED - {"do", "accepts", "like", "policy"},
-}
+BUS_KEYS: Final = frozendict(
+    source=keys.SOURCE - {"name"},
+    target=keys.TARGET - NOT_INHERITED - {"do", "accepts", "like", "policy"},
+)
 """The keys of the bus that a connection can give."""
 
 

@@ -20,10 +20,10 @@ from esb.plugin.option_types import Duration
 Fault = tuple[str, str, str]
 """The key, what is wrong, and what would be right."""
 
-REQUEST_KEYS: Final[Mapping[str, tuple[str, ...]]] = {
-    "login": LoginCall.__struct_fields__,
-    "oauth2": TokenRequest.__struct_fields__,
-}
+REQUEST_KEYS: Final[Mapping[str, tuple[str, ...]]] = frozendict(
+    login=LoginCall.__struct_fields__,
+    oauth2=TokenRequest.__struct_fields__,
+)
 _FILLED_KEYS: Final = ("send", "query", "fields")
 """The keys with templates that the response to a login call fills."""
 MAPPING_KEYS: Final = ("headers", "json", "form", *_FILLED_KEYS, "claims")

@@ -26,28 +26,28 @@ LOGIN_KEYS: Final = {
     "ntlm": {"ntlm", "password"},
     **CALLER_KEYS,
 }
-_SECRET_KEYS: Final = {
-    "bearer": ("bearer",),
-    "basic": ("password",),
-    "oauth2": ("secret", "refresh_token", "private_key"),
-    "login": ("password",),
-    "header": ("secret",),
-    "ntlm": ("password",),
-    "introspection": ("secret",),
-    "ldap": ("password",),
-    "oidc": ("secret",),
-}
-_REQUIRED_KEYS: Final = {
-    "bearer": (),
-    "basic": ("password",),
-    "oauth2": ("id", "secret"),
-    "header": ("secret",),
-    "ntlm": ("password",),
-    "jwks": ("issuer", "audience"),
-    "introspection": ("id", "secret"),
-    "ldap": ("base",),
-    "oidc": ("id",),
-}
+_SECRET_KEYS: Final = frozendict(
+    bearer=("bearer",),
+    basic=("password",),
+    oauth2=("secret", "refresh_token", "private_key"),
+    login=("password",),
+    header=("secret",),
+    ntlm=("password",),
+    introspection=("secret",),
+    ldap=("password",),
+    oidc=("secret",),
+)
+_REQUIRED_KEYS: Final = frozendict(
+    bearer=(),
+    basic=("password",),
+    oauth2=("id", "secret"),
+    header=("secret",),
+    ntlm=("password",),
+    jwks=("issuer", "audience"),
+    introspection=("id", "secret"),
+    ldap=("base",),
+    oidc=("id",),
+)
 
 
 def read_secrets(

@@ -12,9 +12,9 @@ RENAMED_KEYS: Final[Mapping[tuple[str, ...], str]] = {
     ("auth", ANY_NAME, "value"): "secret",
 }
 """The place of each key that an earlier release has accepted, and its present name."""
-RENAMED_SOURCE_VALUES: Final = {("order", "name"): "path"}
+RENAMED_SOURCE_VALUES: Final = frozendict({("order", "name"): "path"})
 """Each option of a source with a value that an earlier release has accepted, and the present value."""
-MERGED_CODES: Final = {"W610": "W615", "W842": "W615", "W910": "W615"}
+MERGED_CODES: Final = frozendict({"W610": "W615", "W842": "W615", "W910": "W615"})
 """Each finding of an earlier release that another one has replaced. Its waivers cover that one, also in files."""
 FORM_KEYS: Final = ("editors", "approvers")
 """The keys that gave a template a form on the web page."""

@@ -19,15 +19,15 @@ from esb.plugin.option_types import Duration, Size
 
 _PLACEHOLDER: Final = re.compile(r"\$(\$?)\{([a-z][a-z0-9_]*)\}")
 _PARAMETER_NAME: Final = re.compile(r"[a-z][a-z0-9_]*")
-_PARAMETER_TYPES: Final[Mapping[str, Any]] = {
-    "text": str,
-    "number": int | float,
-    "boolean": bool,
-    "duration": Duration,
-    "size": Size,
-    "list": list[Any],
-    "target": str,
-}
+_PARAMETER_TYPES: Final[Mapping[str, Any]] = frozendict(
+    text=str,
+    number=int | float,
+    boolean=bool,
+    duration=Duration,
+    size=Size,
+    list=list[Any],
+    target=str,
+)
 
 
 def fill_placeholders(value: Any, known: Mapping[str, Any]) -> Any:

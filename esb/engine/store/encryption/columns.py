@@ -92,16 +92,16 @@ SEALED: Final[Mapping[str, Mapping[str, Sealer]]] = {
 KEY_TABLES: Final = ("ledger", "keyring")
 """Tables whose `scope` and `key` are sealed by `key_names.py`."""
 
-CONVERTED_AT_START: Final[Mapping[str, tuple[str, ...]]] = {
-    "delivery": ("line IS NOT NULL", "state IN ('dead', 'parked')"),
-    "message": ("id IN (SELECT id FROM held WHERE target = '')",),
-    "state": ("1",),
-    "turn": ("1",),
-    "comparison": ("1",),
-    "cursor": ("1",),
-    "counter": ("1",),
-    "row_use": ("1",),
-    "caller_day": ("day >= (SELECT max(day) - 1 FROM caller_day)",),
-}
+CONVERTED_AT_START: Final[Mapping[str, tuple[str, ...]]] = frozendict(
+    delivery=("line IS NOT NULL", "state IN ('dead', 'parked')"),
+    message=("id IN (SELECT id FROM held WHERE target = '')",),
+    state=("1",),
+    turn=("1",),
+    comparison=("1",),
+    cursor=("1",),
+    counter=("1",),
+    row_use=("1",),
+    caller_day=("day >= (SELECT max(day) - 1 FROM caller_day)",),
+)
 """Rows that are compared with each other by a sealed value. They get a new key in one transaction: with two keys, one
 line of deliveries or one group would become two."""

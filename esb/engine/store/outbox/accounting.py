@@ -13,16 +13,16 @@ from msgspec import Struct
 from esb.engine.store.parts.registry import count_rows_of
 from esb.engine.store.sqlite.bulk_insert import BulkInsert
 
-KIND_ENTRIES = {
-    "source": "accepted",
-    "part": "made part",
-    "gathered": "made gathered",
-    "replay": "made replay",
-    "route": "made route",
-    "call": "made call",
-    "tap": "made tap",
-    "event": "made event",
-}
+KIND_ENTRIES = frozendict(
+    source="accepted",
+    part="made part",
+    gathered="made gathered",
+    replay="made replay",
+    route="made route",
+    call="made call",
+    tap="made tap",
+    event="made event",
+)
 """The accounting entry for each way that a message can come in. A message made of others and one that was absorbed by
 others have separate entries."""
 CLOSED_STATES = ("done", "quarantined", "unmatched", "dropped", "dead", "expired", "split", "gathered", "superseded")

@@ -54,7 +54,7 @@ error, fingerprint, ended_at, since, maybe_sent, attempts, note, cause""")
 """The rows of a pending write, as `add_messages` and `add_deliveries` build them."""
 _ID, _UID, _STATE = MESSAGE_CELLS.positions("id", "uid", "state")
 
-END_SEVERITY = {"superseded": 1, "dropped": 2, "delivered": 3, "expired": 4, "dead": 5}
+END_SEVERITY = frozendict({"superseded": 1, "dropped": 2, "delivered": 3, "expired": 4, "dead": 5})
 """How severe the end of a delivery is. The most severe of a message's deliveries decides the message's own end."""
 STATE_BY_SEVERITY: tuple[MessageState, ...] = ("done", "superseded", "dropped", "done", "expired", "dead")
 """The end state of a message, by the severity of its worst delivery."""

@@ -14,7 +14,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-_LOCKED_BYTES: Final = {"": (0x40000002, 510), "-shm": (128, 1)}
+_LOCKED_BYTES: Final = frozendict({"": (0x40000002, 510), "-shm": (128, 1)})
 """The offset and length of SQLite's shared lock in each file (https://sqlite.org/walformat.html#locks)."""
 _FLOCK: Final = struct.Struct("hhqqi0q")
 

@@ -35,7 +35,7 @@ MAX_UNEXPLAINED_CRASHES = 20
 """The same for work that was not seen to be a possible cause, so that no crash repeats for ever."""
 KINDS = ("", "delivery", "claim", "body", "member", "active")
 """`active` is a delivery whose code runs. Only a delivery that was under way in two crashes gets this slot."""
-_KIND_NUMBERS = {name: number for number, name in enumerate(KINDS)}
+_KIND_NUMBERS = frozendict({name: number for number, name in enumerate(KINDS)})
 _SLOT_BYTES = _SLOT.size
 _KEY_OFFSET = 8
 _EMPTY = b"\0" * _SLOT_BYTES

@@ -65,12 +65,12 @@ def _dirty_fewer_pages(db: sqlite3.Connection, cipher: Cipher) -> None:
     _run_script(db, _read_sql("account_sums.sql"))
 
 
-_FORMAT_23: dict[str, str] = {
-    "folder_mount": "folder_mounts.sql",
-    "newest_value": "newest_values.sql",
-    "notice": "notices.sql",
-    "partner": "partners.sql",
-}
+_FORMAT_23: frozendict[str, str] = frozendict(
+    folder_mount="folder_mounts.sql",
+    newest_value="newest_values.sql",
+    notice="notices.sql",
+    partner="partners.sql",
+)
 """The scripts of format 23, each by the name of its first table."""
 _ADD_CONTENT = "ALTER TABLE newest_value ADD COLUMN content TEXT NOT NULL DEFAULT '';"
 _MARK_OLDER_PARTS = "ALTER TABLE node ADD COLUMN has_older_parts INTEGER NOT NULL DEFAULT 1;"

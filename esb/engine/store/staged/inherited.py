@@ -15,14 +15,14 @@ from esb.message.delivery_marks import VARIABLES_KEY
 _OF_PARENT: Final = "(SELECT whole.{} FROM message whole WHERE whole.id = m.parent)"
 _OWN = opened("m.source")
 _WHOLE = opened(_OF_PARENT.format("source"))
-_MARKED: Final = {
-    "headers": ("m.headers = x''", _OF_PARENT.format("headers")),
-    "table_hash": ("m.table_hash = '^'", _OF_PARENT.format("table_hash")),
-    "source": (
+_MARKED: Final = frozendict(
+    headers=("m.headers = x''", _OF_PARENT.format("headers")),
+    table_hash=("m.table_hash = '^'", _OF_PARENT.format("table_hash")),
+    source=(
         f"m.made = 'part' AND substr({_OWN}, 1, 1) = x'01'",
         f"CAST(substr({_OWN}, 2, 1) || substr({_WHOLE}, 2) || substr({_OWN}, 3) AS BLOB)",
     ),
-}
+)
 """For each column: whether it has a mark, and its value then. Encryption leaves an empty value as it is."""
 HEADERS, CONFIG_HASH, SOURCE = (f"iif({mark}, {value}, m.{column})" for column, (mark, value) in _MARKED.items())
 

@@ -9,7 +9,7 @@ from esb.engine.store.pause_table import read_pause_time, read_pauses
 from esb.engine.store.records import StoredPause
 from esb.engine.store.restored_copy import RESTORE_ACTOR
 
-PAUSE_PREFIXES = {"target": "", "route": "", "connection": CONNECTION_PREFIX}
+PAUSE_PREFIXES = frozendict({"target": "", "route": "", "connection": CONNECTION_PREFIX})
 """The scopes of the pauses that hold for the group, and how their names begin in a notice."""
 
 

@@ -49,7 +49,7 @@ _OWNERS: Final = {
 }
 _RELATED_KEYS: Final = """SELECT keys FROM message WHERE id IN (?1, (SELECT parent FROM message WHERE id = ?1),
 (SELECT min(id) FROM message WHERE parent = ?1))"""
-_BODY_OWNERS: Final = {"message": ("body", "edited"), "delivery": ("body", "edited"), "sent": ("body",)}
+_BODY_OWNERS: Final = frozendict({"message": ("body", "edited"), "delivery": ("body", "edited"), "sent": ("body",)})
 _POSITIONS: Final = ("part", "copied_part", "rows", ORIGINALS_KEY, UNSTORED_KEY)
 """The fields of a decision log that have only the bus's own numbers: lines, counts and sizes of rows."""
 

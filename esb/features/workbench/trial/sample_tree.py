@@ -23,7 +23,7 @@ _MAX_CHOICES: Final = 20
 _PLAIN_NAME: Final = re.compile(r"(?!(?:true|false|null|in)$)[A-Za-z_][A-Za-z0-9_]*")
 _QUALIFIER_NAME: Final = re.compile(r"@?[\w:-]*(role|type|kind|qual\w*|parvw|iddat)(_?code)?|@?(use|system|key)", re.I)
 _QUALIFIER_VALUE: Final = re.compile(r"\w[\w .:/-]{0,79}")
-_QUALIFIERS_OF_SEGMENTS: Final = {"OBX": ("3.1",), "OBR": ("4.1",), "NK1": ("3.1",)}
+_QUALIFIERS_OF_SEGMENTS: Final = frozendict({"OBX": ("3.1",), "OBR": ("4.1",), "NK1": ("3.1",)})
 _QUALIFIERS_OF_REPETITIONS: Final = ("5", "7", "4", "2", "3")
 """The components that give the kind of an identifier, a name, an address or a telephone number in HL7."""
 

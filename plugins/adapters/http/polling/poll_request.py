@@ -12,17 +12,17 @@ from esb_plugins.steps.paging import page_field
 from esb import Context, OptionError, Rejected
 
 _JSON_TEXT: Final = re.compile(r"\{\{|\[")
-_MEDIA_TYPES: Final = {
-    "json": "application/json",
-    "html": "application/xml",
-    "url": "application/x-www-form-urlencoded",
-}
+_MEDIA_TYPES: Final = frozendict(
+    json="application/json",
+    html="application/xml",
+    url="application/x-www-form-urlencoded",
+)
 """The type of a body by the quoting of its values."""
-_ESCAPES_BY_HAND: Final = {
-    "json": re.compile(r"[:,\[]\s*\{\s*(toJson)\("),
-    "html": re.compile(r"\{\s*(toXml)\("),
-    "url": re.compile(r"(?:^\{\s*(?=toJson)|.\{\s*(?=urlEncode))(\w+)\("),
-}
+_ESCAPES_BY_HAND: Final = frozendict(
+    json=re.compile(r"[:,\[]\s*\{\s*(toJson)\("),
+    html=re.compile(r"\{\s*(toXml)\("),
+    url=re.compile(r"(?:^\{\s*(?=toJson)|.\{\s*(?=urlEncode))(\w+)\("),
+)
 
 
 def _quoting_of(body: str) -> str:

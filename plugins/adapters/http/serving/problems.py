@@ -32,7 +32,7 @@ TITLES: Final[Mapping[str, tuple[int, str]]] = {
     "A611": (429, "too many refused logins"),
 }
 """Status and title of each code with which a listener refuses a request."""
-_CHALLENGES: Final = {"A312": "Bearer", "A318": "Signature"}
+_CHALLENGES: Final = frozendict({"A312": "Bearer", "A318": "Signature"})
 """Each 401 names a way to authenticate (RFC 9110, 15.5.2)."""
 
 

@@ -55,7 +55,7 @@ from esb import (
     sized_cache,
 )
 
-_TREE_BEGINS: Final[Mapping[str, tuple[bytes, ...]]] = {"json": (b"{", b"[", b'"'), "xml": (b"<",)}
+_TREE_BEGINS: Final[Mapping[str, tuple[bytes, ...]]] = frozendict({"json": (b"{", b"[", b'"'), "xml": (b"<",)})
 _LINE_TYPES: Final = ("text/csv", "text/plain")
 """Formats whose rows are lines."""
 

@@ -41,7 +41,7 @@ _KINDS: Final[dict[type, Kind]] = {
 }
 _WITHOUT_EMPTY: Final = ("uniqueidentifier", "uuid", "inet4", "inet6", "xml", "json", "enum")
 """Types that a driver reports as text, though they are for something else."""
-_STEPS_S: Final = {"datetime": 1 / 300, "smalldatetime": 60.0}
+_STEPS_S: Final = frozendict({"datetime": 1 / 300, "smalldatetime": 60.0})
 _NATIVE_ERROR: Final = re.compile(r"\((-?\d+)\) \(SQL\w+\)")
 _STATE_BY_NUMBER: Final = {
     SQL_SERVER: error_states.sql_server_state,
@@ -66,7 +66,7 @@ _DIALECTS: Final = {
         compares_times_as_text=True,
     ),
 }
-_PADDED: Final = {"char": "CAST({} AS CHAR(2000))", "nchar": "CAST({} AS NCHAR(1000))"}
+_PADDED: Final = frozendict({"char": "CAST({} AS CHAR(2000))", "nchar": "CAST({} AS NCHAR(1000))"})
 """Oracle ignores the spaces at the end of such a column only if the other side has a fixed length too."""
 
 

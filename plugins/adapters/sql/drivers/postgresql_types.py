@@ -79,7 +79,7 @@ SIMPLE_TYPES: Final[dict[str, Column]] = {
     "interval": Column("", "interval"),
 }
 """The types that may change a value when they read it. Any other type can do so only by a modifier."""
-_WITH_PARTS: Final[dict[str, Kind]] = {"r": "range", "m": "multirange", "c": "record"}
+_WITH_PARTS: Final[frozendict[str, Kind]] = frozendict({"r": "range", "m": "multirange", "c": "record"})
 _MODIFIER: Final = re.compile(r"\((?:\d+,)?(-?\d+)\)")
 
 

@@ -10,7 +10,7 @@ from esb.engine.store.records import MessageState, Stored
 from esb.engine.store.sqlite import body_table
 from esb.message.causes import Cause
 
-DUPLICATE_STATES: Mapping[str, MessageState] = {"drop": "dropped", "park": "unmatched"}
+DUPLICATE_STATES: Mapping[str, MessageState] = frozendict({"drop": "dropped", "park": "unmatched"})
 """The state of a duplicate that is kept."""
 ID_CELL, UID_CELL = MESSAGE_CELLS.positions("id", "uid")
 _PARENT, _REASON, _BODY = MESSAGE_CELLS.positions("parent", "reason", "body")
