@@ -180,10 +180,6 @@ class KnownDocuments:
         """
         return self._cached_partner(place, settings)
 
-    def is_waived(self, place: str) -> bool:
-        """Whether a `[[waive]]` accepts the unexpected documents at a place of the configuration."""
-        return self.has_waiver(place, UNEXPECTED_DOCUMENT)
-
     def clear(self) -> None:
         """Forgets all that was learned about the partners' documents, so that one test does not depend on another."""
         self.evidence.clear()

@@ -43,8 +43,6 @@ _FIRST_BYTES = _HEAD.size + SLOTS * _SLOT_BYTES
 
 NO_ROUTE = 0
 
-Under = tuple[str, str]
-
 
 class InStep(NamedTuple):
     """Says of an item in the journal that it is a message in the steps of a route."""

@@ -330,7 +330,6 @@ class ChosenCauses:
 
     def __init__(self, history: ChangeHistory, config: Config, request: Mapping[str, Any]) -> None:
         self._history = history
-        self._config = config
         self._chosen = set(request.get("causes") or ())
         self._declines = bool(request.get("declined"))
         self._overwriting = set(NewerValues(config).exact_targets)
