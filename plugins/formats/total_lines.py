@@ -6,11 +6,8 @@ import re
 from collections import deque
 from collections.abc import Sequence
 from decimal import Decimal
-from itertools import accumulate
+from itertools import accumulate, takewhile
 from typing import Final, NamedTuple
-
-from esb_plugins.formats.foot_lines import FootLine
-from esb_plugins.formats.note_lines import count_notes, may_be_note
 
 from esb import GuessedRows, HeaderRule, Mark, cell_number, note_guess
 
@@ -37,6 +34,14 @@ _ENDINGS: Final = {re.split(r"\W", ending)[0].encode(): re.compile(rf"{ending}\b
 _LABEL: Final = re.compile(rf"\b({_SUM_WORDS})\b", re.IGNORECASE)
 _MINUS: Final = re.compile(r"[-\u2212](?:(?<!\w.)|(?!\w))")
 """Finds the sign before or behind a number, but no hyphen within a day or a code."""
+_MARKS: Final[tuple[Mark, ...]] = (".", ",")
+_ROUNDING: Final = Decimal("0.01")
+_LETTER: Final = re.compile(r"[^\W\d]")
+_REMARK: Final = re.compile(r"\*+\)? ?[^\W\d]|[^\W\d][^\d:]{1,24}:(\s|$)")
+"""The beginning of a footnote, or a label such as `Source:`."""
+_PLAIN_WORD: Final = re.compile(r"(?<!\S)[^\W\d]{2,}(?=[\s.,;:!]|$)")
+_CODE: Final = re.compile(r"\S*\d\S*( \d\S*)?")
+"""A number, a code, or a date with its time."""
 
 
 class FoundTitle(NamedTuple):
@@ -129,7 +134,7 @@ class LineWatch:
         The cells beyond `width` may be shifted, so the row above is not compared by them.
         """
         rows = list(self._tail)
-        note_count = count_notes(rows, self._tail_lines) if self._expects_notes else 0
+        note_count = _count_notes(rows, self._tail_lines) if self._expects_notes else 0
         self._note_last_totals(rows[: len(rows) - note_count], note_count, width)
         if note_count:
             self._note_notes(note_count)
@@ -166,7 +171,7 @@ class LineWatch:
         """Makes the bus read ahead at the first row that may be a note, because only the end of the table can tell."""
         if not self._expects_notes or self._has_announced_notes or all(map(str.strip, cells)):
             return
-        if may_be_note(cells):
+        if _may_be_note(cells):
             self._has_announced_notes = True
             note_guess("a row with a single text may be a note", "", rows=GuessedRows((self._count,)))
 
@@ -343,3 +348,109 @@ def _number(cell: str) -> Decimal:
     """The number of a cell, whose last comma or point is its decimal mark; 0 for any other text."""
     mark: Mark = "," if cell.rfind(",") > cell.rfind(".") else "."
     return cell_number(cell.strip(), mark) or Decimal(0)
+
+
+class FootLine:
+    """The first line that `foot` cuts off. `above` has the last rows of its table, which has `count` rows in all."""
+
+    def __init__(self, cells: Sequence[str], above: Sequence[Sequence[str]], count: int) -> None:
+        self._cells = [cell.strip() for cell in cells]
+        self._above = above
+        self._count = count
+
+    def fills_number_columns(self) -> bool:
+        """Whether the table has columns of numbers, and the line has a number in each that the rows always fill."""
+        if not self._above or any(self._cells[len(self._above[-1]) :]):
+            return False
+        columns = {at: self._column(at) for at in range(len(self._above[-1]))}
+        has_number = {at: _is_number("".join(self._cells[at : at + 1])) for at in columns}
+        of_numbers = [at for at, column in columns.items() if column and all(map(_is_number, column))]
+        always_filled = [at for at in of_numbers if len(columns[at]) == len(self._above)]
+        return any(has_number[at] for at in of_numbers) and all(has_number[at] for at in always_filled)
+
+    def has_sum(self) -> bool:
+        """Whether a cell is the sum of its column, with either decimal mark."""
+        return any(self._is_sum(at, mark) for at in self._list_unnumbered() for mark in _MARKS)
+
+    def has_count(self) -> bool:
+        """Whether a cell is the number of rows, which may include the header and the foot."""
+        counts = {self._count + extra for extra in (0, 1, 2)}
+        return any(_read_number(self._cells[at], ".") in counts for at in self._list_unnumbered())
+
+    def _list_unnumbered(self) -> list[int]:
+        """Returns the places of the filled cells, without those that only continue a numbering of the rows."""
+        return [at for at, cell in enumerate(self._cells) if cell and not _continues(self._column(at)[-2:], cell)]
+
+    def _is_sum(self, at: int, mark: Mark) -> bool:
+        total = _read_number(self._cells[at], mark)
+        numbers = [_read_number(cell, mark) for cell in self._column(at)]
+        known = [number for number in numbers if number is not None]
+        if total is None or not any(known):
+            return False
+        if self._count > len(self._above):  # the first rows are unknown, and a single row is seldom so large
+            return min(known) < 0 or total > sum(known)
+        return abs(total - sum(known)) < _ROUNDING
+
+    def _column(self, at: int) -> list[str]:
+        return [row[at].strip() for row in self._above if at < len(row) and row[at].strip()]
+
+
+def _continues(above: Sequence[str], cell: str) -> bool:
+    numbers = [_read_number(text, ".") for text in (*above, cell)]
+    first = numbers[0]
+    return len(numbers) == 3 and first is not None and numbers[1:] == [first + 1, first + 2]
+
+
+def _is_number(cell: str) -> bool:
+    return any(_read_number(cell, mark) is not None for mark in _MARKS)
+
+
+def _read_number(cell: str, mark: Mark) -> Decimal | None:
+    return cell_number(cell, mark) if cell else None
+
+
+def _may_be_note(cells: Sequence[str]) -> bool:
+    """Whether a row has nothing but one text, or a label such as `Printed:` with its value."""
+    filled = _filled(cells)
+    if not filled or len(filled) >= min(len(cells), 3):
+        return False
+    return filled[0].endswith(":") if len(filled) == 2 else _LETTER.search(filled[0]) is not None
+
+
+def _count_notes(rows: Sequence[Sequence[str]], lines: Sequence[int]) -> int:
+    """Returns how many of the last rows of a table look like notes. `lines` has the line of each row in its file.
+
+    A row with only a name can be a record, so the first note needs another sign. A table with such rows further up has
+    no notes.
+    """
+    narrow_count = len(list(takewhile(_may_be_note, reversed(rows))))
+    above = rows[: len(rows) - narrow_count]
+    if not narrow_count or not above or any(map(_may_be_note, above)):
+        return 0
+    for at in range(len(above), len(rows)):
+        line_count = 1 + sum(cell.count("\n") for cell in rows[at - 1])
+        if _is_note(rows[at], above, follows_blank=lines[at] - lines[at - 1] > line_count):
+            return len(rows) - at
+    return 0
+
+
+def _is_note(cells: Sequence[str], above: Sequence[Sequence[str]], *, follows_blank: bool) -> bool:
+    """Whether a text is a remark or a sentence, or has several words below a blank line or a column of codes."""
+    at, text = next((at, cell.strip()) for at, cell in enumerate(cells) if cell.strip())
+    column = _filled([row[at] for row in above if at < len(row)])
+    if _REMARK.match(text):
+        return not any(map(_REMARK.match, column))
+    if _is_sentence(text):
+        return not any(map(_is_sentence, column))
+    code_count = sum(_CODE.fullmatch(cell) is not None for cell in column)
+    is_below_codes = code_count >= max(len(column) - 1, 2)  # one cell may be the label of the totals
+    return len(_PLAIN_WORD.findall(text)) >= 2 and (follows_blank or is_below_codes)
+
+
+def _is_sentence(text: str) -> bool:
+    """Whether a text ends with a full stop, and is no name such as `Miller and Sons Ltd.`"""
+    return text.endswith(".") and sum(word.islower() for word in _PLAIN_WORD.findall(text)) >= 2
+
+
+def _filled(cells: Sequence[str]) -> list[str]:
+    return [cell.strip() for cell in cells if cell.strip()]

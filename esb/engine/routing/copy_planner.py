@@ -1,12 +1,13 @@
 """Plans the copies that steps such as `tap` send aside. Each is a message of its own."""
 
 from collections.abc import Sequence
+from hashlib import sha256
+from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.engine.routing.compiled_route import CompiledRoute, all_steps
-from esb.engine.routing.copy_values import restore_values, save_values
 from esb.engine.routing.decimal_marks import marks_of
 from esb.engine.routing.masked_text import mask_for, with_message
 from esb.engine.routing.plan_context import DecisionLog, PlanContext, encode_decisions
@@ -23,6 +24,10 @@ from esb.message.ids import derived_uid
 from esb.message.masking import searchable_text
 from esb.message.message import Copy, Headers, Message
 from esb.plugin.codecs import Codec
+
+_PARENT: Final = "parent of the copy"
+_TREE: Final = "body of the copy"
+_DIGEST: Final = "digest of the copy"
 
 
 class PendingCopy(Struct, frozen=True):
@@ -82,7 +87,7 @@ class CopyPlanner:
         try:
             if target not in self._route.taps:
                 raise PlanEnded("dead", "this copy cannot be made again. Discard it")
-            copy = restore_values(self._read_again(stored, decisions.format, json, context))
+            copy = _restore_values(self._read_again(stored, decisions.format, json, context))
             new, context = self._plan(copy, Copy(target))
         except NotReady:
             raise
@@ -145,7 +150,7 @@ class CopyPlanner:
         data = b""
         try:
             data = self._bytes_of(copy)
-            source = without_times(source_with_variables(save_values(copy, data)))
+            source = without_times(source_with_variables(_save_values(copy, data)))
         except PLUGIN_ERRORS:
             return replace(self._record(copy, data), state="dead", reason=reason)
         trace = encode_decisions(_describe_copy(copy, target))
@@ -214,3 +219,23 @@ def _list_copies(context: PlanContext, parent: PendingCopy | None) -> list[Pendi
         number = f"{context.first_step}.{count}"
         copies.append(PendingCopy(message, marks, number, original_uid=uid, passed_targets=passed))
     return copies
+
+
+def _save_values(copy: Message, data: bytes) -> Message:
+    """Returns a failed copy with the values that its bytes `data` lack: `parent`, and the types that steps have set.
+    They are among its variables, under names that no expression can set."""
+    local = dict(copy.local)
+    if copy.parent:
+        local[_PARENT] = copy.parent
+    if copy.changed and type(copy.body) is not bytes:
+        local |= {_TREE: copy.body, _DIGEST: sha256(data).hexdigest()}
+    return copy.with_(local=local)
+
+
+def _restore_values(copy: Message) -> Message:
+    """Returns a stored copy, which was read again, with its saved values. A body that an operator has edited stays."""
+    local = dict(copy.local)
+    parent = local.pop(_PARENT, copy.parent)
+    tree = local.pop(_TREE, None)
+    is_unedited = local.pop(_DIGEST, "") == sha256(copy.raw or b"").hexdigest()
+    return copy.with_(local=local, parent=parent, body=tree if is_unedited else copy.body)

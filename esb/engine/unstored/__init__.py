@@ -5,6 +5,5 @@ this package only holds in memory what the store holds for the others. A request
 its reply. With that `keep` it is only counted.
 
 Begin with `responder.py`. `request.py` has the messages of one request, and finds its reply. `message.py` and
-`delivery.py` have their states, and `record.py` makes the rows of them. `acceptor.py`, `counts.py` and `open_writes.py`
-serve only that `keep`.
+`delivery.py` have their states. `acceptor.py`, `counts.py` and `open_writes.py` serve only that `keep`.
 """

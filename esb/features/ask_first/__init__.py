@@ -1,6 +1,6 @@
 """`ask_first` of a target: after a lost response another target is asked whether the delivery has arrived.
 
-Begin with `question.py`. `verdict.py` reads the answer.
+Begin with `question.py`.
 """
 
 from esb.hooks import hook

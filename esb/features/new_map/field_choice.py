@@ -9,12 +9,11 @@ from typing import Final
 
 from esb.features.new_map import number_terms as numbers
 from esb.features.new_map import text_terms as texts
-from esb.features.new_map.code_sources import find_code_sources
 from esb.features.new_map.date_terms import DateTerms, find_formats
 from esb.features.new_map.expression import Ref, literal
 from esb.features.new_map.marks import ONE_ITEM, ONE_VALUE, describe_rival
 from esb.features.new_map.names import GENERAL_WORDS, OFTEN_MISSING, can_repeat_in_hl7, is_line_name
-from esb.features.new_map.outline import MapGap, MapRule
+from esb.features.new_map.outline import CodeSource, MapGap, MapRule
 from esb.features.new_map.scopes import Scope, SourceColumn, hl7_level
 from esb.features.new_map.terms import Term, Wanted, fit, list_fallbacks, with_default
 from esb.features.new_map.values import ABSENT, has_value, loose_keys, number_of, show, text_of
@@ -25,6 +24,9 @@ _NAME_WEIGHT: Final = 1.5
 _VITAL: Final = ("id", "article", "order", "position", "currency", "unit", "date", "amount", "price", "quantity")
 _GENERATED_ID: Final = re.compile(r"(?i)(urn:uuid:)?([0-9a-f]-?){32,}")
 _MONEY: Final = ("amount", "price", "value")
+MAX_ROWS: Final = 1000
+_MAX_SOURCES: Final = 5
+_CODE: Final = re.compile(r"(?!-?\d+[.,]\d+$)[^\n]{1,40}")
 
 
 class FieldChooser:
@@ -205,7 +207,7 @@ class FieldChooser:
     def _choose_constant(self, wanted: Wanted) -> MapRule | MapGap:
         value = wanted.distinct[0]
         source = self.scope.source.name
-        codes = find_code_sources(wanted, self.scope)
+        codes = _find_code_sources(wanted, self.scope)
         is_constant = len(wanted.distinct) == 1 and not _is_of_one_document(wanted) and not self._has_source(wanted)
         if is_constant and len(wanted.filled) == len(wanted.values):
             doubt = f"{show(value)} is not in {source}, so taken for a constant"
@@ -352,3 +354,49 @@ def _is_repetition(other: SourceColumn, best: SourceColumn, wanted: Wanted, *, i
 
 def _likeness(term: Term, wanted: Wanted) -> float:
     return max(wanted.name.likeness(column.name) for column in term.sources)
+
+
+def _find_code_sources(wanted: Wanted, scope: Scope) -> list[CodeSource]:
+    """Finds the source fields that could be the key of a lookup for a wanted code, the most probable first.
+
+    Each value of such a field always goes with the same wanted value. A single wanted value can be a constant too, so
+    it needs a field with a similar name.
+    """
+    if not all(_CODE.fullmatch(text_of(value)) for value in wanted.distinct) or find_formats(wanted.distinct):
+        return []
+    if wanted.name.has("amount", "price", "quantity"):
+        return []
+    columns = sorted(scope.columns, key=lambda column: -_rate(column, wanted))
+    if len(wanted.distinct) == 1 and not any(_is_named_alike(column, wanted) for column in columns[:1]):
+        return []
+    template = "decimal({})" if wanted.needs_number else "bool({})" if isinstance(wanted.distinct[0], bool) else "{}"
+    is_optional = len(wanted.filled) < len(wanted.values)
+    candidates = ((column, _find_rows(column, wanted)) for column in columns if not column.doubt)
+    found = (CodeSource(column.expression, rows, template, is_optional) for column, rows in candidates if rows)
+    return list(islice(found, _MAX_SOURCES))
+
+
+def _is_named_alike(column: SourceColumn, wanted: Wanted) -> bool:
+    common = (wanted.name.own & column.name.near) | (wanted.name.near & column.name.own)
+    return bool(common - GENERAL_WORDS)
+
+
+def _rate(column: SourceColumn, wanted: Wanted) -> float:
+    texts = [text_of(column.values[case]) for case in wanted.probes]
+    results = [text_of(value) for value in wanted.distinct]
+    same_start = sum(text[:1].lower() == result[:1].lower() for text, result in zip(texts, results, strict=True))
+    is_code = column.name.has("code", "type", "status", "id", "qualifier") or all(len(text) <= 3 for text in texts)
+    is_other = column.name.has("amount", "price", "quantity", "date", "position", "note")
+    likeness = wanted.name.likeness(column.name)
+    return 3 * likeness + same_start / len(texts) + is_code / 2 - 2 * is_other - column.cost / 2
+
+
+def _find_rows(column: SourceColumn, wanted: Wanted) -> list[tuple[str, str]]:
+    """Returns the lookup rows from a column's values to the wanted values; [] if a key is ambiguous or no code."""
+    rows: dict[str, str] = {}
+    for case in wanted.filled:
+        key = text_of(column.values[case]).strip()
+        result = text_of(wanted.values[case])
+        if not has_value(key) or not _CODE.fullmatch(key) or rows.setdefault(key, result) != result:
+            return []
+    return list(rows.items()) if len(rows) <= MAX_ROWS else []

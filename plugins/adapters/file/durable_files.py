@@ -4,10 +4,12 @@ import errno
 import fcntl
 import filecmp
 import hashlib
+import logging
 import os
 import re
 import shutil
 import stat
+import subprocess
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -16,7 +18,7 @@ from pathlib import Path
 from typing import BinaryIO, Final
 from uuid import uuid4
 
-from esb_plugins.adapters.file.new_folders import create_folder
+from esb_plugins.file_kit.file_modes import folder_mode
 from esb_plugins.file_kit.numbered_names import Earlier, names_to_try
 from msgspec import Struct
 
@@ -26,6 +28,9 @@ PART_NAME = re.compile(r"\.[0-9a-f]{32}\.part")
 """Names of temporary files that are being written."""
 STALE_PART_S = 3600.0
 """Age after which a temporary file is abandoned."""
+log = logging.getLogger("esb.file")
+
+_UMASK: Final = re.compile(rb"^Umask:\s*([0-7]+)", re.MULTILINE)
 
 
 class FileState(Struct, frozen=True):
@@ -176,7 +181,7 @@ def make_folder(folder: Path, file_mode: int | None = None) -> None:
     missing = [level for level in (folder, *folder.parents) if not level.exists()]
     for level in reversed(missing):
         with suppress(FileExistsError):
-            create_folder(level, file_mode)
+            _create_folder(level, file_mode)
         with suppress(PermissionError):  # a folder may allow writing without reading
             sync_folder(level.parent)
         if not level.is_dir():
@@ -192,7 +197,7 @@ def make_parents(folder: Path, path: str, file_mode: int | None = None) -> Path:
     for level in path.split("/")[:-1]:
         folder /= level
         with suppress(FileExistsError):
-            create_folder(folder, file_mode)
+            _create_folder(folder, file_mode)
         if not stat.S_ISDIR(folder.lstat().st_mode):
             raise Rejected(f"{level} already exists, and is a file or a link, not a folder", code="D471")
         sync_folder(folder.parent)  # also for one that exists: another thread may just have created it
@@ -304,3 +309,60 @@ def sync_folder(folder: Path) -> None:
     """Writes the entries of a folder to disk, which makes renames durable."""
     with open_descriptor(folder, os.O_RDONLY | os.O_DIRECTORY) as descriptor:
         os.fsync(descriptor)
+
+
+def _create_folder(folder: Path, file_mode: int | None) -> None:
+    """Creates one folder that the readers of its files may enter. Raises FileExistsError if the name is in use.
+
+    After any other OSError the folder is gone again, so that a retry does not take it for a finished one."""
+    if file_mode is None or os.path.lexists(folder):
+        folder.mkdir()
+        return
+    rights = folder_mode(file_mode, 0)
+    # systemd's RestrictSUIDSGID refuses a chmod that keeps the set-group-ID bit, so mkdir must set the mode.
+    needs_other_umask = folder.parent.stat().st_mode & stat.S_ISGID and rights & _read_umask()
+    if not (needs_other_umask and _create_in_child(folder, rights)):
+        folder.mkdir(rights)
+    try:
+        _correct_mode(folder, file_mode)
+    except OSError:
+        with suppress(OSError):
+            folder.rmdir()
+        raise
+
+
+def _read_umask() -> int:
+    """Returns the umask, or all bits if it is unknown. `os.umask` would change it for the other threads."""
+    with suppress(OSError):
+        if found := _UMASK.search(Path("/proc/self/status").read_bytes()):
+            return int(found[1], 8)
+    return 0o777
+
+
+def _create_in_child(folder: Path, rights: int) -> bool:
+    """Creates a folder in a process with its own umask, and returns whether that has worked."""
+    try:
+        done = subprocess.run(["mkdir", "--", folder], umask=0o777 & ~rights, capture_output=True, check=False)
+    except OSError:
+        return False
+    return done.returncode == 0
+
+
+def _correct_mode(folder: Path, file_mode: int) -> None:
+    """Sets the permissions that the umask or a default ACL has changed."""
+    present = stat.S_IMODE(folder.stat().st_mode)
+    wanted = folder_mode(file_mode, present)
+    if present == wanted:
+        return
+    try:
+        folder.chmod(wanted)
+    except PermissionError:
+        if not wanted & stat.S_ISGID:
+            raise
+        log.warning(  # no retry would succeed
+            "The new folder %s has the mode %o instead of %o, because esb may not change it. Other accounts have other "
+            "rights than mode says. Correct the default ACL of its parent, or set RestrictSUIDSGID=no in the unit.",
+            folder,
+            present,
+            wanted,
+        )

@@ -6,13 +6,13 @@ from typing import Final
 from esb_plugins.adapters.sql.address import Kind, parse_address
 from esb_plugins.adapters.sql.columns import TIME_KINDS, Column, encoding_of
 from esb_plugins.adapters.sql.database import ConnectionLost, Database
-from esb_plugins.adapters.sql.declared_types import column_of_type, has_code_page
 from esb_plugins.adapters.sql.list_parameters import find_comparisons
+from esb_plugins.adapters.sql.moments import MICROSECOND_DIGITS
 from esb_plugins.adapters.sql.options import SqlTarget
 from esb_plugins.adapters.sql.parameter_places import ArgumentPlace, ColumnPlace, Place, Use, find_uses
 from esb_plugins.adapters.sql.statement_columns import comparisons_of, key_parameters, text_parameters
 from esb_plugins.adapters.sql.statement_nodes import DeclaredType
-from esb_plugins.adapters.sql.statements import words_of
+from esb_plugins.adapters.sql.statements import Dialect, words_of
 from esb_plugins.adapters.sql.table_changes import ask_about
 from msgspec import Struct
 from msgspec.structs import replace
@@ -20,6 +20,38 @@ from msgspec.structs import replace
 from esb import DatabaseZones, Unauthorized, Unavailable
 
 _NUMBERS: Final = frozenset(("exact", "double", "float32", "float64", "finite"))
+CAST_LENGTH: Final = 30
+"""The length of a text type without a size in a cast of T-SQL. A variable has the length 1."""
+_WHOLE: Final = ("int", "integer", "bigint", "smallint", "tinyint", "int2", "int4", "int8", "pls_integer", "signed")
+_DECIMAL: Final = ("decimal", "dec", "numeric", "number")
+_WITH_CODE_PAGE: Final = ("varchar", "char", "character", "character varying")
+_WITH_LENGTH: Final = (*_WITH_CODE_PAGE, "nvarchar", "nchar", "varchar2", "nvarchar2")
+_COMMON: Final = {
+    **dict.fromkeys(_WHOLE, Column("", "exact", 0)),
+    **dict.fromkeys(_DECIMAL, Column("", "exact")),
+    **dict.fromkeys((*_WITH_LENGTH, "text", "clob"), Column("", "text")),
+    **dict.fromkeys(("float", "double", "double precision"), Column("", "float64")),
+    "date": Column("", "date"),
+    "time": Column("", "time", MICROSECOND_DIGITS),
+    "datetime": Column("", "local", 0),
+    "timestamp": Column("", "local", MICROSECOND_DIGITS),
+}
+_OF_LANGUAGE: Final = {
+    "T-SQL": {
+        **dict.fromkeys(_DECIMAL, Column("", "exact", 0)),
+        **dict.fromkeys(("money", "smallmoney"), Column("", "exact", 4)),
+        "bit": Column("", "boolean"),
+        "real": Column("", "float32"),
+        "datetime": Column("", "local", 3, step_s=1 / 300),
+        "smalldatetime": Column("", "local", 0, step_s=60.0),
+        "datetime2": Column("", "local", 7),
+        "datetimeoffset": Column("", "zoned", 7),
+        "uniqueidentifier": Column("", "text", length=36, lacks_empty=True),
+        "sysname": Column("", "text", length=128),
+        "xml": Column("", "text", lacks_empty=True),
+    },
+    "PL/SQL": {"date": Column("", "local", 0)},
+}
 
 
 class ParameterColumns(Struct, frozen=True):
@@ -165,7 +197,7 @@ class _Catalogue:
     async def _column_of_type(self, declared: DeclaredType) -> Column | None:
         dialect = self._database.dialect
         column = column_of_type(declared, dialect)
-        if column is None or not (has_code_page(declared) and dialect.code_page):
+        if column is None or not (_has_code_page(declared) and dialect.code_page):
             return column
         found = await _if_visible(self._read_code_page())
         return replace(column, encoding=encoding_of(found[0]), max_bytes=column.length) if found else column
@@ -191,3 +223,27 @@ def _for_parameter(column: Column, use: Use) -> Column | None:
     if column.kind in ("exact", "double"):
         return Column(column.name, column.kind, column.scale)
     return Column(column.name, "exact") if column.kind in _NUMBERS else None
+
+
+def _has_code_page(declared: DeclaredType) -> bool:
+    """Whether SQL Server keeps a text of this type in the code page of the database."""
+    return declared.name in _WITH_CODE_PAGE
+
+
+def column_of_type(declared: DeclaredType, dialect: Dialect) -> Column | None:
+    """Returns the column by which a value for this type is checked, or None for a type that is not known."""
+    column = _OF_LANGUAGE.get(dialect.language, {}).get(declared.name) or _COMMON.get(declared.name)
+    if column is None:
+        return None
+    sizes = [int(size) for size in declared.sizes if size.isdecimal()]
+    if declared.name in _WITH_LENGTH and not declared.sizes and dialect.language == "T-SQL":
+        sizes = [1 if declared.is_variable else CAST_LENGTH]
+    if not sizes:
+        return column
+    if declared.name in ("nvarchar", "nchar") and dialect.language == "T-SQL":  # an emoji counts twice
+        return replace(column, length=sizes[0], encoding="utf-16-le", max_bytes=2 * sizes[0])
+    if declared.name in _WITH_LENGTH:
+        return replace(column, length=sizes[0])
+    if declared.name in _DECIMAL:
+        return replace(column, scale=sizes[1] if len(sizes) > 1 else 0)
+    return replace(column, scale=sizes[0]) if column.kind in ("time", "local", "zoned") else column

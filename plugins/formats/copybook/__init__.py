@@ -1,8 +1,7 @@
 """The codec `copybook`: COBOL records, described by their copybook.
 
 It supports EBCDIC code pages, zoned, packed and binary numbers, REDEFINES and OCCURS. `layout` parses the copybook,
-`records` reads and writes records, `numbers` their numbers, and `levels` chooses among kinds of records.
-Begin with `codec`.
+`records` reads and writes records, and `numbers` their numbers. Begin with `codec`.
 """
 
 from contextlib import AbstractAsyncContextManager, nullcontext

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 from esb_plugins.adapters.sql import TARGET, dialects
 from esb_plugins.adapters.sql.columns import fit
-from esb_plugins.adapters.sql.declared_types import column_of_type
 from esb_plugins.adapters.sql.options import SqlTarget
+from esb_plugins.adapters.sql.parameter_columns import column_of_type
 from esb_plugins.adapters.sql.parameter_places import ArgumentPlace, ColumnPlace, Use, find_uses
 from esb_plugins.adapters.sql.statement_columns import statement_key, table_of
 from esb_plugins.adapters.sql.statement_nodes import DeclaredType

@@ -17,7 +17,7 @@ from esb_plugins.adapters.sql.database import Rows
 from esb_plugins.adapters.sql.drivers.connecting import connected
 from esb_plugins.adapters.sql.options import SqlTarget
 from esb_plugins.adapters.sql.reading import known_rows, late_rows, pages
-from esb_plugins.adapters.sql.reading.first_value import first_value
+from esb_plugins.adapters.sql.reading.growing_column import first_value
 from esb_plugins.adapters.sql.reading.late_rows import Pace
 from esb_plugins.adapters.sql.responses import Responder
 from esb_plugins.adapters.sql.source import RowSource
