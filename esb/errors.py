@@ -79,12 +79,15 @@ def as_blocking(problem: Problem, waive_if: str = "") -> Problem:
     return replace(problem, severity="warning", is_blocking=True, waive_if=waive_if)
 
 
-def build_problem(code: str, message: str, hint: str, waive_if: str = "") -> Problem:
-    """Returns an error or a warning, as the first letter of the code says. A warning with `waive_if` blocks."""
-    problem = Problem(code, message, hint)
+def build_problem(code: str, message: str, hint: str, waive_if: str = "", *, answers: Sequence[Answer] = ()) -> Problem:
+    """Returns an error or a warning, as the first letter of the code says.
+
+    A warning with `answers` or `waive_if` blocks. With `answers`, the hint says where they belong.
+    """
+    problem = Problem(code, message, format_answers(hint, answers) if answers else hint)
     if not code.startswith("W"):
         return problem
-    return as_blocking(problem, waive_if) if waive_if else replace(problem, severity="warning")
+    return as_blocking(problem, waive_if) if answers or waive_if else replace(problem, severity="warning")
 
 
 class EsbError(Exception):

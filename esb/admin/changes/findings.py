@@ -22,6 +22,15 @@ async def require_answers(config: Config, registry: Registry) -> list[Problem]:
     return _judge(await _find_warnings(config.written, registry), config.written)
 
 
+async def require_answers_and_no_errors(written: Config, registry: Registry) -> None:
+    """Opens all components once. Raises ConfigError like `require_answers`, or else with their errors."""
+    opened = await open_components(written, registry)
+    if written.snapshot_folder is None:
+        _judge([*written.warnings, *(item for item in opened if item.severity != "error")], written)
+    if errors := [item for item in opened if item.severity == "error"]:
+        raise ConfigError(errors)
+
+
 async def require_table_answers(edited: Config, running: Config, registry: Registry) -> None:
     """Checks that the edit of a table brings no new blocking findings. Raises ConfigError with the new ones.
 
@@ -39,7 +48,7 @@ def list_warnings(config: Config) -> list[Problem]:
 
 
 async def _find_warnings(written: Config, registry: Registry) -> list[Problem]:
-    opened = await open_components(written, registry, only_shipped=True)
+    opened = await open_components(written, registry, only_findings=True)
     warnings = [problem for problem in opened if problem.severity != "error"]  # the bus raises the errors as it opens
     return [*written.warnings, *warnings]
 

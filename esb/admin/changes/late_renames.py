@@ -15,7 +15,7 @@ from esb.engine.register.matching import Register, RouteSources
 from esb.engine.register.naming import match_parts, read_known
 from esb.engine.register.saved_positions import SavedPositions
 from esb.engine.store.sqlite.locations import find_stores
-from esb.errors import Problem, StoreError, as_blocking, format_answers
+from esb.errors import Problem, StoreError, build_problem
 from esb.message.source_names import source_name
 
 
@@ -80,8 +80,8 @@ def _describe(config: Config, forgotten: LeftBehind) -> Problem:
         "and could deliver those messages twice"
     )
     waiver = waiver_answer("W279", route.place, f'if they cannot come again, and you need the memory of "{route.was}"')
-    hint = format_answers("remove was to keep them, or add this", [waiver])
-    return config.locate((*route.place, "was"), as_blocking(Problem("W279", message, hint)))
+    problem = build_problem("W279", message, "remove was to keep them, or add this", answers=[waiver])
+    return config.locate((*route.place, "was"), problem)
 
 
 def _describe_missing(config: Config, route: RouteSpec, forgotten: LeftBehind) -> Problem:
@@ -93,5 +93,4 @@ def _describe_missing(config: Config, route: RouteSpec, forgotten: LeftBehind) -
         (f'was = "{forgotten.name}"', "in the route, if it was renamed"),
         waiver_answer("W279", route.place, "if it may process those messages again"),
     ]
-    hint = format_answers("add one of these", answers)
-    return config.locate(route.place, as_blocking(Problem("W279", message, hint)))
+    return config.locate(route.place, build_problem("W279", message, "add one of these", answers=answers))

@@ -16,7 +16,7 @@ from esb.config.contracts.field_list_parser import read_field_list
 from esb.config.contracts.schema_expander import contract_files, is_contract
 from esb.config.contracts.schema_files import split_wsdl_name
 from esb.config.contracts.versions import VersionedContract, accepted_versions, read_version_policy
-from esb.errors import ConfigError, OptionError, Problem, as_blocking, format_answers
+from esb.errors import ConfigError, OptionError, Problem, build_problem
 from esb.expressions import Environment
 from esb.message.shapes.json_shapes import json_shape
 from esb.message.shapes.shape import UNKNOWN_SHAPE, Shape
@@ -164,5 +164,5 @@ def _describe_unused(rules: Path, contract: Contract) -> Problem:
     renamed = f"{name}-rules{at}{version}"
     message = f"{rules.name} is not checked, only {contract.files[0].name}"
     answer = (f'{{ check = "{renamed}" }}', "so that a message must pass both")
-    hint = format_answers(f"rename it to {renamed}{rules.suffix}, and add this step", [answer])
-    return as_blocking(Problem("W424", message, hint))
+    hint = f"rename it to {renamed}{rules.suffix}, and add this step"
+    return build_problem("W424", message, hint, answers=[answer])

@@ -20,7 +20,7 @@ from esb.config.route_groups import (
 from esb.config.specs.components import Place, SourceSpec
 from esb.config.toml.answers import offer_answers
 from esb.config.toml.diagnostics import Diagnostics
-from esb.errors import Problem, as_blocking, format_answers
+from esb.errors import format_answers
 from esb.network.addresses import is_loopback
 from esb.plugin.declarations.remote import Remote
 
@@ -52,11 +52,10 @@ def with_broker(broker: str, config: Config) -> Config:
     changed = replace(config, bus=replace(config.bus, broker=broker))
     if config.bus.broker != "embedded":
         return changed
-    findings = [
-        config.locate(risk.place, as_blocking(Problem(risk.code, risk.message, risk.hint)))
-        for risk in _find_blocking_risks(changed)
-    ]
-    return replace(changed, warnings=(*config.warnings, *findings))
+    diagnostics = Diagnostics(config.source_map)
+    for risk in _find_blocking_risks(changed):
+        diagnostics.block(*risk)
+    return replace(changed, warnings=(*config.warnings, *diagnostics.problems))
 
 
 def _find_blocking_risks(config: Config) -> Iterator[GroupRisk]:

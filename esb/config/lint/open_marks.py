@@ -5,7 +5,7 @@ from typing import Final
 from esb.config.marks import OPEN_MARK, read_marks
 from esb.config.model import Config
 from esb.config.toml.diagnostics import Diagnostics
-from esb.errors import Problem, as_blocking
+from esb.errors import Problem
 
 _ADVICE: Final = frozendict(
     GUESS="correct the rule if it is wrong, then remove the comment",
@@ -28,4 +28,4 @@ def check_open_marks(config: Config, diagnostics: Diagnostics) -> None:
                 column=mark.column,
                 place=mark.path,
             )
-            diagnostics.problems.append(as_blocking(problem))
+            diagnostics.add_blocking(problem)

@@ -18,7 +18,7 @@ from esb.config.specs.targets import TargetSpec
 from esb.config.toml.answers import waiver_answer
 from esb.config.toml.diagnostics import message_prefix
 from esb.config.toml.structs import fields_of
-from esb.errors import Answer, Problem, as_blocking, format_answers
+from esb.errors import Answer, Problem, build_problem
 from esb.expressions.secret_references import REFERENCE
 from esb.groups import first_of_each
 from esb.network.addresses import is_loopback
@@ -147,8 +147,7 @@ def _report(config: Config, link: Link, context_of: ContextOf) -> Problem:
     if link.tls_key in link.section:  # it has the certificates for the server behind a proxy
         accepting = waiver_answer("W615", link.place, f"if {_TRUSTED}")
     instruction = "write one of these" if secure else "give it an address with TLS, or add"
-    problem = Problem("W615", message, format_answers(instruction, [*secure, accepting]))
-    return config.locate(link.place, as_blocking(problem))
+    return config.locate(link.place, build_problem("W615", message, instruction, answers=[*secure, accepting]))
 
 
 def _list_tls_answers(link: Link, context_of: ContextOf) -> list[Answer]:

@@ -314,8 +314,11 @@ class Diagnostics:
 
         The hint has the settings. `waive_if` adds the waiver to them, and says when it is right.
         """
-        problem = as_blocking(Problem(code, message, hint), waive_if)
-        self.problems.append(self.source_map.locate(place, problem, offset, key=key))
+        self.add_blocking(self.source_map.locate(place, Problem(code, message, hint), offset, key=key), waive_if)
+
+    def add_blocking(self, located: Problem, waive_if: str = "") -> None:
+        """Adds a blocking finding that has its file and line already, such as one in a comment or a table."""
+        self.problems.append(as_blocking(located, waive_if))
 
     def check_defined(
         self, name: str, known: Collection[str], place: Place, what: str, code: str, *, offset: int | None = None

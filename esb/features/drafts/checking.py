@@ -11,9 +11,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.changes.config_view import mask_of, mask_value
-from esb.admin.changes.findings import require_answers
+from esb.admin.changes.findings import require_answers_and_no_errors
 from esb.admin.changes.rule_check import require_no_new_breach
-from esb.admin.changes.trial_components import open_components
 from esb.admin.request_parsing import DraftOutdated
 from esb.config.file_paths import plugins_folder, relative_name
 from esb.config.loader import load, load_with_problems
@@ -88,10 +87,8 @@ async def check_draft(bus: Bus, draft: ConfigDraft) -> CheckedDraft:
     config: Config | None
     try:
         loaded, problems = await asyncio.to_thread(_load, bus, draft, disk)
-        await require_answers(loaded, bus.registry)
         await require_no_new_breach(bus, loaded)
-        if errors := [item for item in await open_components(loaded, bus.registry) if item.severity == "error"]:
-            raise ConfigError(errors)
+        await require_answers_and_no_errors(loaded, bus.registry)
         config = loaded
     except ConfigError as error:
         config = None

@@ -15,7 +15,7 @@ from esb.config.loader import load
 from esb.errors import ConfigError, Problem
 
 OFFERED = re.compile(r"^  (\S.*?) +# .*((?:\n  [^#\n]*$)*)", re.MULTILINE)
-BLOCKING_CALL = re.compile(r"\.block\(|\banswers=|as_blocking\(")
+BLOCKING_CALL = re.compile(r"\.block\(|\banswers=|\.add_blocking\(")
 TRIED_WITH_THEIR_SUBJECT = {
     "W277",
     "W278",

@@ -19,7 +19,7 @@ from esb.config.tables.csv_cells import CellType, Mark, cell_number, cell_value
 from esb.config.tables.lost_values import find_faulty_cells, is_formula_error, is_shortened, without_mark
 from esb.config.tables.lost_zeros import NumberCells
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
-from esb.errors import DecodeError, OptionError, Problem, as_blocking, format_answers, with_hint
+from esb.errors import DecodeError, OptionError, Problem, format_answers, with_hint
 from esb.message.bodies.encoding import decode_declared, marked_encoding, refuse_other_format
 from esb.message.csv.column_names import spell_columns
 from esb.message.csv.csv_reader import CsvDialect, CsvReader, CsvRecord
@@ -348,23 +348,25 @@ class CsvFile:
         self._fault_count += 1
         self._error_count += severity == "error"
         if self._fault_count <= MAX_REPORTED_FAULTS:
-            self._add_problem(row, index, Problem(code, message, hint, severity=severity))
+            self._diagnostics.problems.append(self._locate(row, index, Problem(code, message, hint, severity=severity)))
 
     def block(self, row: CsvRecord, index: int, code: str, message: str, hint: str) -> None:
         """Reports a blocking finding at one cell. The warnings of the file do not use up the room for these."""
         self._finding_count += 1
         if self._finding_count <= MAX_REPORTED_FAULTS:
-            self._add_problem(row, index, as_blocking(Problem(code, message, hint)))
+            self._diagnostics.add_blocking(self._locate(row, index, Problem(code, message, hint)))
 
     def warn_of_cell(self, row: CsvRecord, index: int, code: str, message: str, *, is_blocking: bool) -> None:
         """Warns of one cell, however many problems the file has. The caller limits the number of these warnings."""
-        warning = Problem(code, message, severity="warning")
-        self._add_problem(row, index, as_blocking(warning) if is_blocking else warning)
+        warning = self._locate(row, index, Problem(code, message, severity="warning"))
+        if is_blocking:
+            self._diagnostics.add_blocking(warning)
+        else:
+            self._diagnostics.problems.append(warning)
 
-    def _add_problem(self, row: CsvRecord, index: int, problem: Problem) -> None:
+    def _locate(self, row: CsvRecord, index: int, problem: Problem) -> Problem:
         line, column = self.position_of(row, index)
-        placed = replace(problem, file=str(self._path), line=line, column=column, place=f"{self.name}:{line}")
-        self._diagnostics.problems.append(placed)
+        return replace(problem, file=str(self._path), line=line, column=column, place=f"{self.name}:{line}")
 
     def number_of(self, row: CsvRecord) -> int:
         """The number of a row as the web UI shows it: from 1, without the header and blank lines."""
