@@ -13,6 +13,8 @@ EXCERPT_MARK: Final = "; it said "
 CAUSE_MARK: Final = "; its reason is "
 """In a reason, one of these marks comes before the quoted words of a target."""
 MAX_QUOTED_CHARS: Final = 400
+PLUGIN_ERRORS: Final = (Exception, SystemExit, KeyboardInterrupt, GeneratorExit)
+"""The errors of a plugin's code that the bus survives. A call of `sys.exit` must not stop it."""
 _INNER_QUOTE: Final = re.compile(r"""["]|(?<!\w)'|'(?!\w)""")
 
 

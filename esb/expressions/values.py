@@ -14,6 +14,7 @@ INT_MIN: Final = -(2**63)
 INT_MAX: Final = 2**63 - 1
 UINT_MAX: Final = 2**64 - 1
 NUMBERS: Final = (int, float, Decimal)
+NUMERIC: Final = frozenset(("int", "uint", "double", "decimal"))
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND: Final = timedelta(microseconds=1)
 

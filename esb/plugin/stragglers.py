@@ -8,7 +8,7 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppres
 from functools import partial
 from typing import Any, Final
 
-from esb.errors import describe
+from esb.errors import PLUGIN_ERRORS, describe
 from esb.plugin.renames import describe_fault
 
 log = logging.getLogger("esb.plugins")
@@ -115,7 +115,7 @@ async def _result_or_error(work: Coroutine[Any, Any, Any]) -> tuple[Any, BaseExc
     """
     try:
         return await work, None
-    except (Exception, SystemExit, KeyboardInterrupt, GeneratorExit) as error:
+    except PLUGIN_ERRORS as error:
         return None, error
 
 

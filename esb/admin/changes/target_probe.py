@@ -16,7 +16,7 @@ from esb.config.tools.hot_reload_rules import targets_to_open
 from esb.engine.bus import Bus
 from esb.engine.delivery.outage import NOT_CONNECTED
 from esb.engine.routing.component_services import BusServices
-from esb.errors import EsbError, describe
+from esb.errors import PLUGIN_ERRORS, EsbError, describe
 from esb.plugin.declarations.reach import Reach
 from esb.plugin.registry import Registry
 from esb.redaction import trying_secrets
@@ -64,7 +64,7 @@ async def _attempt(probe: Callable[[], Awaitable[object]]) -> tuple[bool, str]:
     try:
         async with asyncio.timeout(PROBE_TIMEOUT_S):
             return True, str(await probe())
-    except (Exception, SystemExit, KeyboardInterrupt, GeneratorExit) as error:
+    except PLUGIN_ERRORS as error:
         return False, _describe_failure(error)
 
 
@@ -79,7 +79,7 @@ async def diagnose_target(
     try:
         async with asyncio.timeout(PROBE_TIMEOUT_S):
             is_proof, detail = await ping(spec.options, services.context(spec, f"target.{spec.name}"))
-    except (Exception, SystemExit, KeyboardInterrupt, GeneratorExit) as error:
+    except PLUGIN_ERRORS as error:
         return False, _describe_failure(error)
     if not last_code or last_code in NOT_CONNECTED:
         return True, detail

@@ -1,6 +1,5 @@
 """Exports a contract for senders: its schemas, for the OpenAPI 3.1 document of an http source."""
 
-import re
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, Final
@@ -9,7 +8,7 @@ from esb.config.contracts import openapi
 from esb.config.contracts.contract import Contract, hash_files
 from esb.config.contracts.field_list import FieldList, ListedField, is_blocking, length_keywords, object_keywords
 from esb.config.contracts.field_list_parser import read_field_list
-from esb.config.contracts.schema_bundle import SchemaBundle
+from esb.config.contracts.schema_bundle import INVALID_IN_NAME, SchemaBundle
 from esb.config.contracts.schema_expander import read_schema
 from esb.config.contracts.schema_files import SchemaFolder
 from esb.config.contracts.value_types import Kind
@@ -17,7 +16,6 @@ from esb.config.contracts.versions import VersionedContract
 from esb.errors import ConfigError
 
 COMPONENTS: Final = "#/components/schemas/"
-_INVALID_IN_NAME: Final = re.compile(r"[^A-Za-z0-9._-]")
 _TYPE_SCHEMAS: Final[Mapping[Kind, Mapping[str, str]]] = {
     "text": {"type": "string"},
     "int": {"type": "integer"},
@@ -50,7 +48,7 @@ def export_contract(contract: Contract) -> tuple[Any, Schemas]:
 
 def _export_single(contract: Contract) -> tuple[Any, Schemas]:
     file, place = openapi.split_name(contract.name) or (contract.name, "")
-    name = _INVALID_IN_NAME.sub(".", ".".join([file.partition(".openapi.")[0], *place.split("/")[-1:]]).strip("."))
+    name = INVALID_IN_NAME.sub(".", ".".join([file.partition(".openapi.")[0], *place.split("/")[-1:]]).strip("."))
     if contract.kind == "toml":
         return {"$ref": f"{COMPONENTS}{name}"}, {name: _export_field_list(read_field_list(contract.files[0], None))}
     read = read_schema if contract.kind in ("avsc", "proto") else openapi.read_document

@@ -56,7 +56,7 @@ _ONLY_JSON_SCHEMA: Final = frozenset(
 _LIMITS: Final = (("minimum", "exclusiveMinimum"), ("maximum", "exclusiveMaximum"))
 _DROPPED: Final = frozenset({"$id", "id", "$schema", "$anchor", "$comment", "definitions", "$defs"})
 """Keywords that are dropped: they have no meaning in a bundle, where each schema has a name of its own."""
-_INVALID_IN_NAME: Final = re.compile(r"[^A-Za-z0-9._-]")
+INVALID_IN_NAME: Final = re.compile(r"[^A-Za-z0-9._-]")
 
 
 class SchemaBundle:
@@ -104,7 +104,7 @@ class SchemaBundle:
         return f"{self._prefix}{self._names[key]}"
 
     def _unused_name(self, wanted: str) -> str:
-        wanted = _INVALID_IN_NAME.sub("_", unquote(wanted).replace("~1", "/"))
+        wanted = INVALID_IN_NAME.sub("_", unquote(wanted).replace("~1", "/"))
         if self._root:
             wanted = f"{self._root}.{wanted}" if self.schemas else self._root
         names = (wanted, *(f"{wanted}-{number}" for number in range(2, len(self.schemas) + 3)))

@@ -17,11 +17,10 @@ from esb.config.ways import BY_STEPS
 from esb.engine.routing.compiled_route import CompiledRoute, CompiledStep, all_steps
 from esb.engine.routing.masked_text import may_have_renamed_values
 from esb.engine.routing.planner import Planner
-from esb.engine.routing.step_runner import PLUGIN_ERRORS
 from esb.engine.store.journeys import read_journey
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.store import Store
-from esb.errors import DecodeError, DeliveryError, Rejected, StoreError, Unavailable
+from esb.errors import PLUGIN_ERRORS, DecodeError, DeliveryError, Rejected, StoreError, Unavailable
 from esb.message.delivery_marks import planned_values
 from esb.message.masking import MAX_SEARCHED_BYTES, Mask, searchable_text
 from esb.message.refusal_words import format_words, plain_text

@@ -33,7 +33,7 @@ from esb.engine.delivery.token_bucket import TokenBucket
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES
 from esb.engine.tasks import release_frames
-from esb.errors import EsbError, MaybeSent, Unauthorized, Unavailable, cause_code, describe
+from esb.errors import PLUGIN_ERRORS, EsbError, MaybeSent, Unauthorized, Unavailable, cause_code, describe
 from esb.message.guesses import WORK
 from esb.plugin.renames import describe_with_rename
 from esb.plugin.targets import NotAttempted, Receipt
@@ -46,9 +46,6 @@ YIELD_AFTER = 32
 
 SUSPENDED_RETRIES_PER_S = 10.0
 """Retries of one target while a jump of the clock waits for an operator: all of them may be due at once."""
-
-FAULTS = (Exception, SystemExit, KeyboardInterrupt, GeneratorExit)
-"""The errors of an adapter that a lane survives. A plugin's `sys.exit()` must not end the bus."""
 
 
 class ArrivalCheck(Protocol):
@@ -146,7 +143,7 @@ class Lane:
                 async with self.connection.closing():
                     await self._connect()
                     await self._run_workers()
-            except FAULTS as error:
+            except PLUGIN_ERRORS as error:
                 await self._back_off(error)
 
     async def _connect(self) -> None:
@@ -161,7 +158,7 @@ class Lane:
             try:
                 async with login.guard(self.flow, probe_s=probe_s) if may_log_in else nullcontext():
                     await self.connection.connect()
-            except FAULTS as error:
+            except PLUGIN_ERRORS as error:
                 if isinstance(error, Unauthorized) and error.is_about_login:
                     reason = f"login refused: {cause_code(error)} at target.{self.name}"
                     login.record_refusal(self.flow, reason, probe_s)
@@ -212,7 +209,7 @@ class Lane:
                     await self._wait_until_idle()
                 try:
                     await self.connection.disconnect()
-                except FAULTS as error:
+                except PLUGIN_ERRORS as error:
                     log.warning("target %s was not closed properly: %s", self.name, describe(error))
                 await self._connect()
                 self._grouping.open()
@@ -426,7 +423,7 @@ class Lane:
                 raise
             cancelled = MaybeSent("the target was cancelled by its own library")
             self._grouping.failed(batch, cancelled, started, self.outcomes)
-        except FAULTS as error:
+        except PLUGIN_ERRORS as error:
             await self._record_error(batch, error, started)
         else:
             await self.outcomes.record(batch.rows, results, started)

@@ -12,11 +12,11 @@ from esb.engine.routing.decimal_marks import marks_of
 from esb.engine.routing.masked_text import mask_for, with_message
 from esb.engine.routing.plan_context import DecisionLog, PlanContext, encode_decisions
 from esb.engine.routing.recipient_list import RecipientList
-from esb.engine.routing.step_runner import PLUGIN_ERRORS, PlanEnded, StepRunner
+from esb.engine.routing.step_runner import PlanEnded, StepRunner
 from esb.engine.routing.stored_types import encode_types
 from esb.engine.routing.stored_variables import source_with_variables
 from esb.engine.store.records import NewBody, NewMessage
-from esb.errors import NotReady, describe
+from esb.errors import PLUGIN_ERRORS, NotReady, describe
 from esb.message.bodies.content_type import is_json
 from esb.message.delivery_marks import with_pair, without_times, without_variables
 from esb.message.guesses import WORK, Work, call_with

@@ -7,9 +7,8 @@ from msgspec.structs import replace
 
 from esb.expressions.checks.suggestions import is_money
 from esb.expressions.syntax.syntax_tree import Call, Constant, Macro, Name, Select, Ternary
-from esb.expressions.values import TYPE_DESCRIPTIONS
+from esb.expressions.values import NUMERIC, TYPE_DESCRIPTIONS
 
-NUMERIC: Final = frozenset(("int", "uint", "double", "decimal"))
 _ORDERED: Final = frozenset(("string", "bytes", "bool", "timestamp", "day", "duration"))
 _TIME_RESULTS: Final[Mapping[tuple[str, str, str], str]] = {
     ("+", "timestamp", "duration"): "timestamp",

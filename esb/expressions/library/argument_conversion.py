@@ -3,7 +3,7 @@
 from collections.abc import Callable, Sequence
 from datetime import date, timedelta
 from decimal import Decimal
-from typing import Any, Final
+from typing import Any
 
 from esb.errors import BudgetExceeded, ExpressionError, MissingField
 from esb.expressions.library.conversions import to_string
@@ -11,12 +11,10 @@ from esb.expressions.library.functions import Function
 from esb.expressions.no_value import NoValue
 from esb.expressions.operators import TypeMismatch, UnreadableValue
 from esb.expressions.spellings import exact_number, number_in, time_in, truth_in
-from esb.expressions.values import INT_MAX, type_name
+from esb.expressions.values import INT_MAX, NUMERIC, type_name
 from esb.message.values.readings import is_number
 from esb.message.values.value_rules import has_no_value
 from esb.message.xml.element_text import operand_text
-
-_NUMBERS: Final = frozenset(("int", "uint", "double", "decimal"))
 
 
 def call_converted(
@@ -59,7 +57,7 @@ def _is_sound(value: Any, accepted: frozenset[str], error: ExpressionError) -> b
 def _convert(scope: Any, value: Any, accepted: frozenset[str]) -> Any:
     if "dyn" in accepted:
         return value
-    if type(value) is list and "list" in accepted and accepted & _NUMBERS:
+    if type(value) is list and "list" in accepted and accepted & NUMERIC:
         return [_convert(scope, operand_text(item), accepted) for item in value]
     if has_no_value(value) and type_name(value) not in accepted:
         return "" if "string" in accepted else [] if "list" in accepted else {} if "map" in accepted else value
@@ -76,7 +74,7 @@ def _from_text(scope: Any, text: str, accepted: frozenset[str]) -> Any:
 
     A fraction stays a text for a function that takes texts: `int("2.5")` is refused, and not cut off.
     """
-    number = number_in(scope, text) if accepted & _NUMBERS else None
+    number = number_in(scope, text) if accepted & NUMERIC else None
     if number is not None:
         return int(number) if _is_whole(number) else text.strip() if "string" in accepted else number
     truth = truth_in(text) if "bool" in accepted else None
@@ -85,7 +83,7 @@ def _from_text(scope: Any, text: str, accepted: frozenset[str]) -> Any:
     moment = time_in(scope, text) if "timestamp" in accepted and "string" not in accepted else None
     if moment is not None:
         return moment
-    return text if accepted & _NUMBERS and hasattr(text, "mark") else text.strip()  # strip() would drop the mark
+    return text if accepted & NUMERIC and hasattr(text, "mark") else text.strip()  # strip() would drop the mark
 
 
 def _is_whole(number: int | float | Decimal) -> bool:

@@ -12,10 +12,9 @@ from esb.expressions.library.conversions import to_decimal
 from esb.expressions.library.text_functions import require_int
 from esb.expressions.operators import ABSENT, Meter, TypeMismatch, add, find, sum_decimals
 from esb.expressions.spellings import mark_of_scope, numbers_in
-from esb.expressions.values import Optional, describe_value, type_name
+from esb.expressions.values import NUMERIC, Optional, describe_value, type_name
 from esb.message.xml.element_text import element_text, operand_text
 
-_NUMBER_TYPES: Final = frozenset(("int", "uint", "double", "decimal"))
 _ORDERED_TYPES: Final = frozenset(("string", "bytes", "bool", "timestamp", "day", "duration", "time"))
 
 
@@ -50,7 +49,7 @@ def _total_of_any(scope: Any, items: list[Any]) -> Any:
     if len(kinds) == 1 and kinds <= {"int", "uint", "duration"}:
         return reduce(add, items)
     for item in items:
-        if not isinstance(item, str) and type_name(item) not in _NUMBER_TYPES:
+        if not isinstance(item, str) and type_name(item) not in NUMERIC:
             raise ExpressionError(f"sum() takes numbers, and the list holds {describe_value(item)}", code="M254")
     return sum_decimals(decimal_of_file(scope, item) for item in items)
 
@@ -105,7 +104,7 @@ def _sorted(scope: Any, values: Sequence[Any], items: Sequence[Any], function: s
 def comparable(values: list[Any], function: str) -> list[Any]:
     """Returns values that Python orders as `<` does. Raises ExpressionError when they have no common order."""
     kinds = {type_name(value): value for value in values}
-    if kinds.keys() <= _NUMBER_TYPES:
+    if kinds.keys() <= NUMERIC:
         return [to_decimal(value) for value in values] if "double" in kinds else values
     if len(kinds) == 1 and kinds.keys() <= _ORDERED_TYPES:
         return values

@@ -20,7 +20,7 @@ from esb.config.specs.targets import AskFirst
 from esb.engine.delivery.delivery_builder import NeedsAttention
 from esb.engine.delivery.failure_summary import summarise
 from esb.engine.delivery.hidden_values import with_deliveries
-from esb.engine.delivery.lane import FAULTS, Lane
+from esb.engine.delivery.lane import Lane
 from esb.engine.delivery.lane_context import LaneContext
 from esb.engine.delivery.sent_record import SentRecorder
 from esb.engine.routing.compiled_route import fill_template, question_body
@@ -36,7 +36,7 @@ from esb.engine.store.records import (
     Settlement,
     StoredDelivery,
 )
-from esb.errors import EsbError, ExpressionError
+from esb.errors import PLUGIN_ERRORS, EsbError, ExpressionError
 from esb.message.bodies.diff import answer_reader
 from esb.message.delivery_marks import REPEATABLE_KEY, planned_values
 from esb.message.masking import Mask
@@ -157,7 +157,7 @@ class TargetQuestion:
             if task.cancelling():
                 raise
             return ArrivalVerdict("later", "was cancelled by its own library")
-        except FAULTS as error:
+        except PLUGIN_ERRORS as error:
             failure = replace(classify(error), summary=summarise(error, request.exchange))
             return self._judge_failure(lane, request, failure)
         lane.flow.record_success()

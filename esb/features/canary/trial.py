@@ -20,14 +20,14 @@ from esb.dry_run.impact import ComparedMessage, RepliesMissing
 from esb.dry_run.successors import is_successor, read_successors
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.purpose import planning_with
-from esb.engine.routing.step_runner import PLUGIN_ERRORS, PlanEnded
+from esb.engine.routing.step_runner import PlanEnded
 from esb.engine.store.config_changes import PlannedChange
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.staged.open_messages import message_with_answers, messages_with_answers
 from esb.engine.store.staged.stages import OpenMessage
 from esb.engine.store.store import Store
-from esb.errors import EsbError, describe
+from esb.errors import PLUGIN_ERRORS, EsbError, describe
 from esb.expressions.key_template import KeyTemplate
 from esb.features.canary import queries
 from esb.features.canary.evidence import CanaryEvidence, State, TrialConfigs, TrialRecord, pack

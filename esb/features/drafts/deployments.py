@@ -20,7 +20,7 @@ from esb.features.drafts import queries
 from esb.features.drafts.applied_edits import AppliedEdits, read_applied, read_modified_ns, save_applied
 from esb.features.drafts.checking import find_hidden, with_line_ends
 from esb.features.drafts.disk_state import read_disk_state
-from esb.features.drafts.draft import ConfigDraft, read_all, read_draft, save_draft
+from esb.features.drafts.draft import ConfigDraft, read_all, read_unclosed, save_draft
 from esb.features.drafts.editing import merge_lines
 
 log = logging.getLogger("esb.config")
@@ -42,7 +42,7 @@ class DeploymentWatch:
         async with self._lock:
             changed_at, *_ = await control.query(read_last_change)  # a rollback repeats an earlier hash
             running = changed_at, control.config.hash
-            if running == self._examined or await _is_applying(control):
+            if running == self._examined or await read_unclosed(control):
                 return
             for edits in await control.query(read_applied):
                 await _examine(control, edits)
@@ -58,16 +58,6 @@ async def notice_deployment(bus: Bus) -> None:
     if watch is not None:
         with suppress(EsbError, OSError):  # the maintenance tries again, and reports it
             await watch.examine()
-
-
-async def _is_applying(control: ControlBus) -> bool:
-    """Whether the running text comes from a draft which is not closed yet."""
-    for item in await read_all(control):
-        if item.revision == item.written_revision:
-            draft = await read_draft(control, {"draft": item.id})
-            if control.config.file_texts.get(draft.file) == draft.written:
-                return True
-    return False
 
 
 async def _examine(control: ControlBus, edits: AppliedEdits) -> None:

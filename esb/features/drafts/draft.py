@@ -75,6 +75,13 @@ async def read_all(control: ControlBus) -> list[ConfigDraft]:
     ]
 
 
+async def read_unclosed(control: ControlBus) -> list[ConfigDraft]:
+    """Returns the drafts whose text runs now, but which are not closed yet."""
+    written = [item for item in await read_all(control) if item.revision == item.written_revision]
+    drafts = [await read_draft(control, {"draft": item.id}) for item in written]
+    return [draft for draft in drafts if control.config.file_texts.get(draft.file) == draft.written]
+
+
 async def read_draft(control: ControlBus, request: DraftRequest) -> ConfigDraft:
     """Reads the requested draft from the store.
 

@@ -13,7 +13,7 @@ from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.reader import query_store
 from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import StoreError
-from esb.features.drafts.draft import finish_draft, read_all, read_draft
+from esb.features.drafts.draft import finish_draft, read_unclosed
 
 Records = Mapping[str, Sequence[Sequence[object]]]
 _COPIED: Final = ("draft", "table_change", "row_use")
@@ -57,8 +57,5 @@ async def import_drafts(bus: Bus) -> None:
 
 async def close_interrupted(control: ControlBus) -> None:
     """Finishes the drafts whose apply was interrupted by the end of the bus, and whose text runs now."""
-    for item in await read_all(control):
-        if item.revision == item.written_revision:
-            draft = await read_draft(control, {"draft": item.id})
-            if control.config.file_texts.get(draft.file) == draft.written:
-                await finish_draft(control, draft)
+    for draft in await read_unclosed(control):
+        await finish_draft(control, draft)

@@ -18,7 +18,6 @@ from esb.config.sections.part_keys import part_keys
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.message_keys import fill_present_keys
 from esb.engine.routing.planner import Planner
-from esb.engine.routing.step_runner import PLUGIN_ERRORS
 from esb.engine.staged.resume import message_at_start, read_body
 from esb.engine.staged.row_parts import divide_part, join_keys
 from esb.engine.store.outbox.rows import HELD_STATES, keyed_rows, pack, unpack_keys
@@ -27,6 +26,7 @@ from esb.engine.store.parts.registry import require_alone
 from esb.engine.store.records import BusinessKeys
 from esb.engine.store.staged.open_messages import stored_messages
 from esb.engine.store.staged.stages import OpenMessage
+from esb.errors import PLUGIN_ERRORS
 from esb.plugin.codecs import Codec
 
 ROWS_PER_STEP: Final = 200

@@ -21,8 +21,8 @@ from esb.engine.routing.purpose import previewing
 from esb.engine.routing.table_rules import RuleCases, TableRules
 from esb.errors import ExpressionError, MessageError
 from esb.expressions import ExpressionProgram
-from esb.expressions.checks.operator_types import NUMERIC
 from esb.expressions.key_template import value_or_null
+from esb.expressions.values import NUMERIC
 from esb.features.tables.conditions import MAX_NAMED_ROWS, read_rules, running_decision
 from esb.features.tables.responses import MatchAnswer, MatchingRow, MatchingRows
 from esb.features.tables.table import Row, Table, is_blank

@@ -11,7 +11,7 @@ import msgspec
 from esb_plugins.adapters.amqp.client import ReceivedMessage
 from esb_plugins.adapters.amqp.header_fields import type_of
 from esb_plugins.adapters.amqp.properties import Properties
-from esb_plugins.adapters.broker_headers import ENCODING_HEADER, PROPERTY, as_bytes, source_properties
+from esb_plugins.adapters.broker_headers import ENCODING_HEADER, PROPERTY, as_bytes, source_properties, valid_media_type
 from msgspec.structs import astuple, replace
 
 from esb import ContentType, Decompressor, HeaderType, Incoming, Problem, one_line
@@ -41,7 +41,6 @@ _PROPERTIES: Final = {
 _NO_HEADERS: Final[tuple[dict[str, str], dict[str, HeaderType]]] = ({}, {})
 _encode_json = msgspec.json.Encoder().encode
 _LINE_BREAKS: Final = re.compile(r"[\r\n\0]")
-_MEDIA_TYPE: Final = re.compile(r"[\w.+-]+/[\w.+-]+( *;[ -~]*)?", re.ASCII)
 
 
 @lru_cache(256)
@@ -169,11 +168,11 @@ def _unpacked(incoming: Incoming, message: ReceivedMessage) -> Incoming:
 @lru_cache(256)
 def media_type_of(content_type: str, content_encoding: str) -> str:
     """Returns the media type with its charset, which libraries such as Spring put into `content_encoding`."""
-    media = content_type if _MEDIA_TYPE.fullmatch(content_type) else ""
+    media = valid_media_type(content_type)
     with_charset = f"{media}; charset={content_encoding}"
     if ContentType.parse(media).charset or ContentType.parse(with_charset).encoding in ("", "utf-8"):
         return media
-    return with_charset if _MEDIA_TYPE.fullmatch(with_charset) else media
+    return valid_media_type(with_charset) or media
 
 
 def _convert_headers(queue: str, properties: Properties) -> tuple[dict[str, str], dict[str, HeaderType]]:

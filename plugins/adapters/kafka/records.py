@@ -9,7 +9,7 @@ from operator import methodcaller
 from typing import Any, Final
 
 import msgspec
-from esb_plugins.adapters.broker_headers import source_properties
+from esb_plugins.adapters.broker_headers import source_properties, valid_media_type
 lazy from confluent_kafka import Message
 
 from esb import HeaderType, Incoming, PassedHeader, Position, Problem
@@ -32,7 +32,6 @@ _UNREADABLE: Final[RecordHeaders] = []
 """Stands for the headers of a record that the library could not read."""
 _NO_TYPES: Final[dict[str, HeaderType]] = {}
 _CONTROL: Final = re.compile(r"[\0-\x08\n-\x1f]")
-_MEDIA_TYPE: Final = re.compile(r"[\w.+-]+/[\w.+-]+( *;[ -~]*)?", re.ASCII)
 _read_headers = methodcaller("headers")
 """The library returns a broken list with an error set. A direct call misses that error once Python has optimised it."""
 _BYTES: Final = HeaderType("bytes", "kafka")
@@ -90,7 +89,7 @@ def to_incoming(record: Message, topic: str, partition: str, id_prefix: str) -> 
     problem = Problem("M910", "the name of a header is not UTF-8") if pairs is _UNREADABLE else None
     headers = message_headers(pairs) if pairs else {}
     media_type = headers.get("content-type", "")
-    if media_type and (media_type == TOMBSTONE or not _MEDIA_TYPE.fullmatch(media_type)):
+    if media_type and (media_type == TOMBSTONE or not valid_media_type(media_type)):
         media_type = ""
     return Incoming(
         body=value or b"",

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from esb_plugins.formats.edi.separators import Segment, component_at
+from esb_plugins.formats.edi.standards import ACKNOWLEDGEMENTS
 
 from esb import ExpressionError, shown
 
@@ -78,7 +79,7 @@ def ack_result(message: Any) -> dict[str, Any]:
     """
     if isinstance(message, Mapping) and isinstance(message.get("messages"), list) and len(message["messages"]) == 1:
         message = message["messages"][0]
-    if not isinstance(message, Mapping) or message.get("type") not in ("CONTRL", "997", "999", "TA1"):
+    if not isinstance(message, Mapping) or message.get("type") not in ACKNOWLEDGEMENTS:
         raise ExpressionError(
             "ediAck takes one message of the type CONTRL, 997, 999 or TA1. "
             "If the body has several messages, split it first"

@@ -18,7 +18,7 @@ from esb_plugins.formats.edi.reader import Unit, read_units
 from esb_plugins.formats.edi.rejections import contrl_code_without_place, describe_findings
 from esb_plugins.formats.edi.scanner import Fault
 from esb_plugins.formats.edi.separators import Segment
-from esb_plugins.formats.edi.standards import EDIFACT, UNCOUNTED, X12
+from esb_plugins.formats.edi.standards import ACKNOWLEDGEMENTS, EDIFACT, UNCOUNTED, X12
 from esb_plugins.formats.edi.writer import write_tree
 
 from esb import Dropped, Invalid, Message, Problem, Text, shown, with_charset
@@ -28,7 +28,6 @@ _MESSAGE_CODES: Final = frozendict({"cut": "2", "reference": "3", "count": "4", 
 _SEGMENTS_IN_ERROR: Final = "5"
 _GROUP_CODES: Final = frozendict({"end": "3", "reference": "4", "count": "5"})
 _INTERCHANGE_CODES: Final = frozendict({"reference": "001", "count": "021", "end": "023", "cut": "023"})
-_ACKNOWLEDGEMENTS: Final = ("CONTRL", "997", "999", "TA1")
 _COPIED: Final = ("syntax", "version", "standard", "test", "usage", "decimal_mark", "1.3", "1.4", "1.5")
 _VERSION_999: Final = "005010X231A1"
 
@@ -125,7 +124,7 @@ class _Findings:
         They get no answer, or two partners would answer each other endlessly.
         """
         if unit.level.name == "message":
-            return unit.fields["type"] in _ACKNOWLEDGEMENTS
+            return unit.fields["type"] in ACKNOWLEDGEMENTS
         return bool(self.inner[unit]) and all(map(self.is_answer, self.inner[unit]))
 
 

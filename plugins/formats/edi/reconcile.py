@@ -10,7 +10,7 @@ from esb_plugins.formats.edi.control_numbers import party
 from esb_plugins.formats.edi.options import ReadOptions
 from esb_plugins.formats.edi.reader import Unit, read_units
 from esb_plugins.formats.edi.separators import component_at
-from esb_plugins.formats.edi.standards import X12, Standard
+from esb_plugins.formats.edi.standards import ACKNOWLEDGEMENTS, X12, Standard
 
 from esb import (
     Acknowledgement,
@@ -25,7 +25,6 @@ from esb import (
     Size,
 )
 
-_ACKNOWLEDGEMENTS: Final = ("CONTRL", "997", "999", "TA1")
 _GAP: Final = b" \t\r\n\0\x1a\xef\xbb\xbf"
 _MAX_NAMED: Final = 5
 """Refused messages, or unknown numbers, that a reason names."""
@@ -59,7 +58,7 @@ def list_awaited(standard: Standard, body: bytes) -> list[Awaited]:
 
 
 def _is_content(unit: Unit) -> bool:
-    return unit.level.name == "message" and unit.fields["type"] not in _ACKNOWLEDGEMENTS
+    return unit.level.name == "message" and unit.fields["type"] not in ACKNOWLEDGEMENTS
 
 
 def _read(standard: Standard, body: bytes) -> list[Unit]:

@@ -12,6 +12,7 @@ TAG: Final = re.compile(r"[A-Z][A-Z0-9]{1,2}")
 POSITION: Final = re.compile(r"([1-9][0-9]?)\.([1-9][0-9]?)")
 """The name of a field of a head that has no other name: its element and component."""
 
+ACKNOWLEDGEMENTS: Final = ("CONTRL", "997", "999", "TA1")
 UNCOUNTED: Final = "UNCOUNTED"
 """The reference of an interchange or a group until a counter gives it its number. It has the width of ISA13."""
 

@@ -47,7 +47,7 @@ _DELIVERY_STATE, _SIZE, _SINCE = DELIVERY_CELLS.positions("state", "size", "sinc
 _DUE, _LINE = DELIVERY_CELLS.positions("due", "line")
 _FILE_NAME = BulkInsert("file_name (message, name)")
 _EVENT = "INSERT INTO event (topic, message, at) VALUES (?, ?, ?)"
-_KEYED = BulkInsert("keyed (value, name, message)", "ON CONFLICT DO NOTHING")
+INSERT_KEYED = BulkInsert("keyed (value, name, message)", "ON CONFLICT DO NOTHING")
 _STORED = Columns(f"""d.id, d.message, m.uid, m.route, d.target, d.nr, d.round, m.made, m.accepted_at, d.due,
 d.order_key, d.attempts, d.crashes, d.maybe_sent, d.expires, {inherited.HEADERS} AS headers, d.params,
 coalesce(d.edited, d.body) AS body_id, b.media, d.size, {body_table.content()},
@@ -214,7 +214,7 @@ class Transaction:
         self._count_deliveries(deliveries, hours)
         self._insert(bodies, messages, deliveries)
         _FILE_NAME.insert(self.db, file_names)
-        _KEYED.insert(self.db, business_keys)
+        INSERT_KEYED.insert(self.db, business_keys)
         if parts:
             self._register_parts(parts, messages, deliveries)
 

@@ -10,7 +10,7 @@ from typing import Any, Final
 from esb.engine.store.outbox import list_line, ordering
 from esb.engine.store.outbox.accounting import WAITING_STATES
 from esb.engine.store.outbox.rows import keyed_rows
-from esb.engine.store.outbox.transaction import Transaction, delete_keyed
+from esb.engine.store.outbox.transaction import INSERT_KEYED, Transaction, delete_keyed
 from esb.engine.store.parts import older_parts, registry
 from esb.engine.store.parts.stored_part import Cells, Piece, StoredPart, read_cells
 from esb.engine.store.sqlite import body_table
@@ -25,7 +25,6 @@ UNDIVIDABLE: Final = (BodyDamaged, StoreCorrupt, OSError)
 _OF_DELIVERIES: Final = ("attempt", "indexed_delivery")
 """The tables whose rows about a delivery hold for each of its rows."""
 _NEWEST_VALUES: Final = "SELECT id, age FROM newest_value WHERE delivery = ? AND length(age) > 8"
-_KEYED: Final = BulkInsert("keyed (value, name, message)", "ON CONFLICT DO NOTHING")
 
 
 def divide(transaction: Transaction, message: int, alone: Container[int] | None = None) -> None:
@@ -99,7 +98,7 @@ def _replace(transaction: Transaction, part: StoredPart, pieces: Sequence[Piece]
         _insert(db, table, rows)
     if about_deliveries["indexed_delivery"]:
         _move_newest_values(db, part, pieces)
-    _KEYED.insert(db, [row for piece in pieces for row in keyed_rows(piece.keys, piece.message["id"])])
+    INSERT_KEYED.insert(db, [row for piece in pieces for row in keyed_rows(piece.keys, piece.message["id"])])
     registry.insert(db, [_entry_of(piece) for piece in pieces if piece.count > 1])
 
 

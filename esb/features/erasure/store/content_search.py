@@ -25,6 +25,7 @@ from esb.features.erasure.store.subject import Subject
 from esb.message.bodies.compression import Decompressor
 from esb.message.bodies.zip_archive import open_zip
 from esb.message.delivery_marks import VARIABLES_KEY
+from esb.message.ids import UID_PATTERN
 from esb.message.masking.encodings import decode_escaped
 from esb.message.values.value_rules import is_number_key, key_of
 
@@ -57,7 +58,6 @@ _UNPACK_ERRORS: Final = (
 _JSON_ESCAPES: Final = re.compile(r'\\(?:u[0-9a-fA-F]{4}(?:\\u[0-9a-fA-F]{4})*|["\\/nrt])')
 _ENTITY: Final = re.compile(r"&#?[0-9A-Za-z]{1,32};")
 _URL_ESCAPES: Final = re.compile(r"%[0-9a-fA-F]{2}(?:%[0-9a-fA-F]{2})*")
-_OWN_IDS: Final = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _LABEL: Final = r"""(?<![0-9a-z_])(?:{})(?:[_ ]?(?:id|no|nr|number))?[ "':=>\[/_-][\s"':=\[]{{0,32}}"""
 _SEPARATOR: Final = re.compile(r"[,;\t|]")
 _CONTROLS: Final = bytes([*range(9), *range(14, 26)])
@@ -97,7 +97,7 @@ class ContentSearch:
         zeros = "0{0,32}" if is_number and not self._has_short_value else ""
         before, behind = (r"(?<!\d\.)", r"(?!\.0{0,32}[1-9])") if is_number else ("", "")
         self._word = re.compile(rf"{label}(?<![0-9a-z]){before}{zeros}(?:{_any_of(self._forms)})(?![0-9a-z]){behind}")
-        self._has_own_id = _OWN_IDS.search(_fold(value)) is not None
+        self._has_own_id = UID_PATTERN.search(_fold(value)) is not None
         if value.isdecimal():
             number = int(value)
             if number < 2**63:
@@ -119,7 +119,7 @@ class ContentSearch:
         if self._has_token(data) or any(form in data for form in self._base64):
             return True
         return any(
-            self._word.search(text if self._has_own_id else _OWN_IDS.sub(" ", text))
+            self._word.search(text if self._has_own_id else UID_PATTERN.sub(" ", text))
             for text in self._texts(data)
             if self._has_form(text)
         )
