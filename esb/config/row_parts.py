@@ -9,13 +9,16 @@ from esb.config.specs.targets import TargetSpec
 def list_part_targets(config: Config, route: RouteSpec) -> frozenset[str]:
     """Returns the names of the targets that get the rows of this route's split in parts of many.
 
-    A row that has any other effect than deliveries to them stays alone.
+    A row that has any other effect than deliveries to them stays alone. Parts are faster than `keep = "undelivered"`,
+    so they replace it if all recipients take them.
     """
     split = find_split(route)
-    if split is None or part_size(route) == 1 or _needs_single_rows(config, route) or split.options.keep != "all":
+    if split is None or part_size(route) == 1 or _needs_single_rows(config, route):
         return frozenset()
     targets = [config.targets[to.target] for to in route.recipients if to.target and to.target in config.targets]
-    return frozenset(target.name for target in targets if target.takes_parts and not _parks(config, route, target))
+    names = frozenset(target.name for target in targets if target.takes_parts and not _parks(config, route, target))
+    has_single_rows = any(to.target not in names for to in route.recipients)
+    return frozenset() if has_single_rows and split.options.keep != "all" else names
 
 
 def _needs_single_rows(config: Config, route: RouteSpec) -> bool:
