@@ -4,7 +4,6 @@ import asyncio
 import sqlite3
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from contextlib import suppress
 from functools import partial
 from itertools import batched
 from math import ceil, inf
@@ -23,7 +22,6 @@ from esb.engine.store.outbox.value_indexing import IndexPruning
 from esb.engine.store.reader import Readers
 from esb.engine.store.retention import Pruned, RetentionTimes, WaitingParents
 from esb.engine.store.space_limit import SpaceLimit, SpaceRun
-from esb.engine.store.sqlite import uid_filter
 from esb.engine.store.sqlite.body_files import BodyFiles
 from esb.engine.store.sqlite.disk_reserve import DiskReserve
 from esb.engine.store.sqlite.migrations import last_row_numbers
@@ -31,7 +29,7 @@ from esb.engine.store.sqlite.open_checks import DATABASE_NAME, PAGE_BYTES, WAL_P
 from esb.engine.store.sqlite.selects import select_rows
 from esb.engine.store.startup import save_clock
 from esb.engine.store.writer import Writer
-from esb.errors import EsbError, StoreError
+from esb.errors import EsbError
 
 MIN_RETAINED_IDS = 10_000
 """The newest ids of each source stay. Behind a full backlog a source may take days to store one batch, and
@@ -160,8 +158,6 @@ class StoreMaintenance:
             pruned = await self._prune_and_shrink(retains, id_lifetimes, space)
         await self._remove_orphaned_bodies()
         await self._write(save_clock)
-        if self._writer.uid_filter.is_due:
-            await self.load_uid_filter()
         return pruned
 
     def _write[T](self, call: Callable[[Transaction], T]) -> asyncio.Future[T]:
@@ -175,15 +171,6 @@ class StoreMaintenance:
             return call(transaction)
 
         return self._writer.enqueue_transaction(prune)
-
-    async def load_uid_filter(self) -> None:
-        """Loads the in-memory filter of known message ids of a large store. It reads in chunks, so that messages are
-        accepted meanwhile.
-        """
-        first = 0
-        with suppress(StoreError):  # for what it has not read, the filter asks the index
-            while first < uid_filter.SLICES:
-                first = await self._run_outside(partial(self._writer.uid_filter.load, first=first))
 
     async def check_space(self) -> None:
         """Raises EsbError while the space of the store is too small for the configured retention times."""

@@ -13,7 +13,6 @@ from esb.config.store_key import find_cipher, running_with
 from esb.engine.store.backlog import Backlog, BacklogLimits, Limits
 from esb.engine.store.outbox.engine_queries import body_file_names
 from esb.engine.store.reader import Readers
-from esb.engine.store.sqlite import uid_filter
 from esb.engine.store.sqlite.body_files import BodyFiles
 from esb.engine.store.sqlite.connection import WritingConnection
 from esb.engine.store.sqlite.conversion_room import NO_ROOM
@@ -80,7 +79,6 @@ async def open_store(
             await connection.open()
             start = await connection.run(begin_run, folder, journal, clock, connection.numbers)
             files = await connection.run(body_file_names)
-            needs_filter = await connection.run(uid_filter.is_large)
         journal.reset()
         readers = Readers(folder)
         stack.push_async_callback(readers.close)
@@ -97,9 +95,6 @@ async def open_store(
             stack.push_async_callback(
                 _cancel, asyncio.create_task(_check_large_file(folder, writer), name="store check")
             )
-        if needs_filter:
-            loading = asyncio.create_task(store.maintenance.load_uid_filter(), name="uid filter")
-            stack.push_async_callback(_cancel, loading)
         yield store
 
 

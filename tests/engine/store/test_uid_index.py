@@ -3,7 +3,6 @@
 import asyncio
 import re
 import sqlite3
-from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
 
@@ -20,7 +19,7 @@ from esb.engine.store.outbox.positions import find_stored
 from esb.engine.store.outbox.rows import PendingWrite, add_messages
 from esb.engine.store.reader import open_reader, query_each
 from esb.engine.store.records import Stored
-from esb.engine.store.sqlite import migrations, uid_filter, uid_index
+from esb.engine.store.sqlite import migrations, uid_index
 from esb.engine.store.store import Store
 from esb.errors import StoreError
 from esb.message.ids import NumberedUids, derived_uid, new_uid, uid_of_source_id
@@ -126,39 +125,6 @@ async def test_no_uid_is_stored_twice(tmp_path: Path, uid: str) -> None:
             with pytest.raises(StoreError, match="UNIQUE"):
                 await insert(1)
             await sweep(store)
-
-
-@pytest.mark.slow
-async def test_the_filter_of_a_large_store_hides_no_entry(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Messages come before, between and after the chunks in which the filter is read."""
-    monkeypatch.setattr(uid_filter, "MIN_ENTRIES", 50)
-    monkeypatch.setattr(uid_filter, "RELOAD_ENTRIES", 100)
-    monkeypatch.setattr(uid_filter, "CHUNK_ENTRIES", 10)
-    clock, names = VirtualClock(NOW), [f"{n}" for n in range(300)]
-    uids = [uid_of_source_id("orders", name) for name in names]
-
-    async def maybe_known() -> Sequence[str]:
-        return await store.write(lambda transaction: transaction.uid_filter.maybe_known(uids))
-
-    async def one_by_one() -> None:
-        for name in names[100:150]:
-            await offer(store, name)
-
-    async with opened(tmp_path, clock) as store:
-        await asyncio.gather(*(offer(store, name) for name in names[:100]))
-        await sweep(store)
-    async with opened(tmp_path, clock) as store:
-        await asyncio.gather(one_by_one(), store.maintenance.load_uid_filter())
-        await asyncio.gather(*(offer(store, name) for name in names[150:200]))
-        await asyncio.gather(*(accept(store, uid=uid) for uid in uids[200:250]))
-        assert await maybe_known() == uids[:250]
-        repeats = await asyncio.gather(*(offer(store, name) for name in names))
-        assert [stored.duplicate for stored in repeats] == [True] * 250 + [False] * 50
-        await prune(store, clock, 91 * DAY)
-        await sweep(store)
-        await asyncio.gather(*(accept(store, uid=derived_uid(name)) for name in names[:100]))
-        await prune(store, clock)
-        assert await maybe_known() == []
 
 
 async def test_uids_with_the_same_first_digits_are_told_apart(tmp_path: Path) -> None:

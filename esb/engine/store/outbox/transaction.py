@@ -33,7 +33,6 @@ from esb.engine.store.records import QUESTION_NOTES, JoinedRows, Original, Store
 from esb.engine.store.sqlite import body_table, uid_index
 from esb.engine.store.sqlite.bulk_insert import BulkInsert
 from esb.engine.store.sqlite.selects import Columns
-from esb.engine.store.sqlite.uid_filter import UidFilter
 from esb.engine.store.staged import inherited
 from esb.message.delivery_marks import UNREADABLE_KEY
 from esb.message.topic_names import TOPIC_PREFIX
@@ -100,7 +99,6 @@ class Transaction:
         "save_plans",
         "save_values",
         "sender_replies",
-        "uid_filter",
     )
 
     def __init__(
@@ -111,7 +109,6 @@ class Transaction:
         node: str = "",
         *,
         clock_unconfirmed: bool = False,
-        uid_filter: UidFilter | None = None,
     ) -> None:
         self.db = db
         self.numbers = numbers
@@ -120,7 +117,6 @@ class Transaction:
         self.clock_unconfirmed = clock_unconfirmed
         """The clock jumped and no operator has confirmed the time."""
         self.entries = AccountingEntries()
-        self.uid_filter = uid_filter or UidFilter()
         self.absent_uids: Collection[str] = ()
         """Hashed uids that were looked up in vain since the last insert."""
         self.named_files: list[str] = []
@@ -302,11 +298,10 @@ class Transaction:
 
     def _check_new(self, hashed: Sequence[str]) -> None:
         """Raises IntegrityError, as a unique index does, unless these hashed uids are new and differ."""
-        doubtful = self.uid_filter.maybe_known([uid for uid in hashed if uid not in self.absent_uids])
+        doubtful = [uid for uid in hashed if uid not in self.absent_uids]
         if len(set(hashed)) < len(hashed) or uid_index.has_any(self.db, doubtful):
             raise sqlite3.IntegrityError("UNIQUE constraint failed: message.uid")
         self.absent_uids = ()
-        self.uid_filter.add(hashed)
 
     def read_deliveries(self, numbers: Iterable[int]) -> list[StoredDelivery]:
         """Reads delivery rows with their bytes, in the given order."""

@@ -46,7 +46,7 @@ def find_row_keys(
                 with_source_id.append((acceptance, keys[0]))
     uids = [acceptance.source_uid for acceptance, _ in with_source_id if acceptance.source_uid]
     rows: defaultdict[str, list[int]] = defaultdict(list)
-    for uid, row in uid_index.find_entries(transaction.db, transaction.uid_filter.maybe_known(uids)):
+    for uid, row in uid_index.find_entries(transaction.db, uids):
         rows[uid].append(row)
     transaction.absent_uids = set(uids).difference(rows)
     if not rows:
