@@ -2,7 +2,6 @@
 
 import shutil
 import time
-from collections.abc import Mapping
 from pathlib import Path
 
 import click
@@ -15,7 +14,8 @@ from esb.cli.options import config_option, json_option
 from esb.cli.output import CommandError, as_command_errors, print_next, print_response, print_with_next
 from esb.cli.terminal import print_line
 from esb.config.dated_backups import dated_place, delete_oldest, identify_folder
-lazy from esb.admin.operation.backup import BackedUp
+lazy from esb.admin.operation.backup import BackedUp, back_up_store
+lazy from esb.admin.request_types import BackupRequest
 lazy from esb.admin.store.backup import Restored
 lazy from esb.admin.store.backup import restore as restore_store
 lazy from esb.admin.store.backup_failure import record_failure
@@ -26,12 +26,12 @@ lazy from esb.clock import SystemClock
 lazy from esb.engine.store.sqlite.locations import find_stores
 
 
-def _request_backup(config: BusConfig, request: Mapping[str, object]) -> BackedUp:
+def _request_backup(config: BusConfig, request: BackupRequest) -> BackedUp:
     """Asks for a backup.
 
     Also records a failure that no bus has seen, such as a missing secret or a store that cannot be opened."""
     try:
-        response: BackedUp = call_api(config, "POST", "/backup", request)
+        response = call_api(config, back_up_store, request)
     except CommandError as error:
         if error.code != 1:  # with 1 the bus has answered
             record_failure(config.data_folder, error.message)
@@ -61,7 +61,7 @@ def backup(place: Path, keep: int | None, file: Path | None, as_json: bool) -> N
     """
     place = place if keep is None else dated_place(place, time.time())
     config, _ = find_bus(file)
-    request = {"place": str(place.absolute()), "seen": identify_folder(place.absolute())}
+    request = BackupRequest(place=str(place.absolute()), seen=identify_folder(place.absolute()))
     response = _request_backup(config, request if keep is None else {**request, "dated": True})
     _look_for_backup(place.absolute())
     for early in response["deleted"]:

@@ -12,6 +12,7 @@ lazy import asyncio
 
 from esb.admin.api.addresses import JOURNAL_PATH
 from esb.admin.api.merge_rules import gaps_of
+from esb.admin.endpoints.declarations import DECLARATIONS, Handler
 from esb.admin.request_values import check_unicode
 from esb.cli.bus_config import find_bus, load_reachable_config
 from esb.cli.connection import BusConfig, NotConnected, request_any_address
@@ -43,7 +44,28 @@ USAGE_CODES = ("C400", "C420")
 """Error codes for requests that are invalid, such as an unknown name."""
 
 
-def call_api(
+def call_api[Request: Mapping[str, object], Response](
+    file: Path | BusConfig | None,
+    handler: Handler[Request, Response],
+    request: Request | None = None,
+    *,
+    local: bool = True,
+    start_timeout: float = 0.0,
+    quiet: bool = False,
+    with_actor: bool = True,
+) -> Response:
+    """Calls a handler in the bus, as `call_path` does. Turn `with_actor` off if its request has no such field."""
+    declared = DECLARATIONS[handler]
+    fields = dict[str, object](request or {})
+    if not with_actor:
+        fields["actor"] = None
+    response: Response = call_path(
+        file, declared.method, declared.path, fields, local=local, start_timeout=start_timeout, quiet=quiet
+    )
+    return response
+
+
+def call_path(
     file: Path | BusConfig | None,
     method: str,
     path: str,
@@ -56,11 +78,8 @@ def call_api(
     """Sends one request to the bus. With `local` a stopped bus answers from its store. A bus that is starting is waited
     for up to `start_timeout` seconds. A command that asks often passes the result of `find_bus` as `file`.
 
-    A POST gets the user as `actor`, unless that field is None because the endpoint lacks it. With `quiet` the
-    caller names the absent nodes itself.
-
-    The caller annotates the result with the type of the endpoint's response, and a test compares the two. The type is
-    no argument, because importing it would import the engine.
+    Fields that are None are left out. A POST gets the user as `actor`, unless it has that field. With `quiet` the
+    caller names the absent nodes itself. Use `call_api` wherever the handler may be imported.
 
     Ends with 3 when the bus cannot be reached, 1 when it refuses, 2 when the request is invalid."""
     config, printed = find_bus(file) if file is None or isinstance(file, Path) else (file, [])
@@ -108,7 +127,7 @@ def record_command(config: Config, what: str, command: str, why: str = "") -> No
     """Writes to the audit log that a command has shown payloads or was refused. The bus may be running or stopped."""
     try:
         record = {"what": what, "actor": current_user(), "object": command, "why": why}
-        _call_running(config, "POST", JOURNAL_PATH, record)
+        call_running(config, "POST", JOURNAL_PATH, record)
     except NotConnected:
         record_offline(config, what, command, why)
     except (ConnectionError, EsbError) as error:
@@ -144,14 +163,14 @@ def _call(config: Config, method: str, path: str, request: Mapping[str, Any], lo
     notified = False
     while time.monotonic() < start + start_timeout:
         try:
-            return _call_running(config, method, path, request)
+            return call_running(config, method, path, request)
         except NotConnected:
             if not notified and time.monotonic() > start + WAIT_NOTICE_S:
                 notified = True
                 print_line(f"the bus is not running yet: waiting up to {start_timeout:.0f} s for its start", err=True)
             time.sleep(0.1)
     try:
-        return _call_running(config, method, path, request)
+        return call_running(config, method, path, request)
     except NoResponse as error:
         if not local or method == "POST" or path in STATE_PATHS or not os.access(config.data_folder, os.X_OK):
             raise
@@ -162,14 +181,18 @@ def _call(config: Config, method: str, path: str, request: Mapping[str, Any], lo
     return asyncio.run(call_stores(config, method, path, request))
 
 
-async def call_http(config: Config, method: str, path: str, request: Mapping[str, Any]) -> Any:
+async def call_http[Request: Mapping[str, object], Response](
+    config: Config, handler: Handler[Request, Response], request: Request | None = None
+) -> Response:
     """Sends a request to the running bus from a thread, because the caller's event loop may have to serve the request
     itself.
     """
-    return await asyncio.to_thread(_call_running, config, method, path, request)
+    declared = DECLARATIONS[handler]
+    response: Response = await asyncio.to_thread(call_running, config, declared.method, declared.path, request or {})
+    return response
 
 
-def _call_running(config: Config, method: str, path: str, request: Mapping[str, Any]) -> Any:
+def call_running(config: Config, method: str, path: str, request: Mapping[str, Any]) -> Any:
     """The response of the running bus. Raises NotConnected when it is stopped, NoResponse when it may run, and
     ConnectionError when the connection breaks."""
     deadline = time.monotonic() + NO_RESPONSE_WAIT_S

@@ -30,8 +30,9 @@ from esb.engine.store.sqlite.machine_needs import NEW_SQLITE, file_system, list_
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME
 from esb.errors import ConfigError, EsbError, SecretMissing
 from esb.plugin.registry import Registry
-lazy from esb.admin.monitoring.health import Readiness
-lazy from esb.admin.operation.targets import Probed
+lazy from esb.admin.monitoring.health import read_readiness
+lazy from esb.admin.operation.targets import probe_target
+lazy from esb.admin.request_types import TargetRequest
 lazy from esb.admin.serializers import ProblemJson
 lazy from esb.cli.client import NoResponse, call_http
 
@@ -186,7 +187,7 @@ def _check_store(folder: Path, whose: str) -> list[Finding]:
 
 def _check_bus(config: Config) -> list[Finding]:
     try:
-        ready: Readiness = asyncio.run(call_http(config, "GET", "/ready", {}))
+        ready = asyncio.run(call_http(config, read_readiness))
         added = [item for checks in list_doctor_checks() for item in checks.while_running(config)]
     except SecretMissing as error:
         return [make_finding("admin key", False, f"{error.code} {error}: without it the bus accepts no requests")]
@@ -242,7 +243,7 @@ def _check_ports(config: Config) -> list[Finding]:
 
 def _check_target(config: Config, name: str) -> Finding:
     try:
-        response: Probed = asyncio.run(call_http(config, "POST", "/probe", {"target": name}))
+        response = asyncio.run(call_http(config, probe_target, TargetRequest(target=name)))
     except (OSError, EsbError) as error:
         return make_finding(f"target {name}", False, str(error))
     if response["ok"] is None:

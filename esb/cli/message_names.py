@@ -3,12 +3,13 @@
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, cast
+from typing import Any
 
 import click
 from msgspec import Struct
 
 from esb.admin.changes.impact_words import MAX_SHOWN, describe_impact
+from esb.admin.endpoints.declarations import Handler
 from esb.admin.messages.message_words import MAX_QUERY_CHARS, batch_ids, format_name, single_hit
 from esb.cli.client import call_api
 from esb.cli.connection import BusConfig
@@ -17,8 +18,9 @@ from esb.cli.terminal import print_line, print_lines
 from esb.errors import EsbError, counted
 from esb.redaction import printable
 lazy from esb.admin.changes.impact_view import ImpactJson
-lazy from esb.admin.messages.message_names import MessageNames
-lazy from esb.admin.messages.search import SearchResult
+lazy from esb.admin.messages.message_names import list_names
+lazy from esb.admin.messages.search import SearchResult, search_messages
+lazy from esb.admin.request_types import MessageRequest, NamesRequest, SearchRequest, TraceRequest
 
 MAX_CANDIDATES = 5
 
@@ -43,7 +45,7 @@ def read_names(file: Path | BusConfig | None, ids: Iterable[str], *, always: boo
     with suppress(CommandError):
         if always or is_interactive():
             for batch in batch_ids(ids):
-                known |= cast("MessageNames", call_api(file, "GET", "/names", {"ids": batch}))["names"]
+                known |= call_api(file, list_names, NamesRequest(ids=batch))["names"]
     return NamesById(known)
 
 
@@ -62,28 +64,35 @@ def print_with_names(file: Path | BusConfig | None, rows: list[list[Any]], heade
     print_table(rows, headers)
 
 
-def read_message(file: Path | None, path: str, request: Mapping[str, Any]) -> Any:
+def read_message[Request: (MessageRequest, TraceRequest), Response](
+    file: Path | None, handler: Handler[Request, Response], request: Request
+) -> Response:
     """Calls an endpoint for one message. An unknown `id` is searched for: only the search sees whether a part of an id
     is unique among all workers and nodes. Ends with 1 when no message or several match."""
     try:
-        return call_api(file, "GET", path, request)
+        return call_api(file, handler, request)
     except CommandError as error:
         is_unknown = isinstance(error.__cause__, EsbError) and error.__cause__.code == "C404"
         if not is_unknown or not 0 < len(request["id"].strip()) <= MAX_QUERY_CHARS:
             raise
-        response: SearchResult = call_api(file, "GET", "/search", {"q": request["id"], "limit": MAX_CANDIDATES})
+        response = call_api(file, search_messages, SearchRequest(q=request["id"], limit=MAX_CANDIDATES))
         if uid := single_hit(response):
-            return call_api(file, "GET", path, {**request, "id": uid})
+            named = request.copy()
+            named["id"] = uid
+            return call_api(file, handler, named)
         if not response["found"]:
             hint = (
                 "to find messages by another id, make it a key of their route, such as keys = "
                 '{ id = "{source.correlation_id}" }'
             )
             raise CommandError(f"{error.message}\n{hint}", error.exit_code) from error.__cause__
-        lines = [f"  {item['id']}  {item['route']}  {format_name(item['keys'])}".rstrip() for item in response["found"]]
-        lines += ["  and more: esb messages search lists them"] if response["before"] else []
-        head = f"C404 {request['id']!r:.60} does not name one message; it can mean:"
-        raise CommandError("\n".join([head, *lines]), 1) from error
+        raise CommandError(_describe_candidates(request["id"], response), 1) from error
+
+
+def _describe_candidates(name: str, response: SearchResult) -> str:
+    lines = [f"  {item['id']}  {item['route']}  {format_name(item['keys'])}".rstrip() for item in response["found"]]
+    lines += ["  and more: esb messages search lists them"] if response["before"] else []
+    return "\n".join([f"C404 {name!r:.60} does not name one message; it can mean:", *lines])
 
 
 def print_impact(impact: ImpactJson, *, with_names: bool = True) -> None:

@@ -15,7 +15,8 @@ from esb.cli.output import print_response, print_with_next, require_known
 from esb.cli.repair.export_edit import body_text
 from esb.cli.terminal import print_line, print_lines, print_text
 from esb.redaction import printable
-lazy from esb.admin.messages.inject import Injected
+lazy from esb.admin.messages.inject import Injected, inject_message
+lazy from esb.admin.request_types import InjectRequest
 lazy from esb.admin.serializers import BodyJson, body_json
 lazy from esb.cli.authoring.test import run_in_memory
 lazy from esb.cli.config_files import load_config
@@ -80,14 +81,14 @@ def send(route: str, body: Any, headers: tuple[str, ...], dry: bool, file: Path 
         print_response(tried, as_json, _print_dry_run)
         raise SystemExit(0 if tried["status"] < 400 and not tried["held"] else 1)
     data = base64.b64encode(body.read()).decode()
-    request = {
-        "route": route,
-        "body": data,
-        "headers": parse_headers(headers),
-        "name": click.format_filename(body.name, shorten=True),
-        "actor": "",  # scripts send many messages: the journal records only messages sent by users
-    }
-    response: Injected = call_api(file, "POST", "/inject", request, local=False, start_timeout=START_TIMEOUT_S)
+    request = InjectRequest(
+        route=route,
+        body=data,
+        headers=parse_headers(headers),
+        name=click.format_filename(body.name, shorten=True),
+        actor="",
+    )
+    response = call_api(file, inject_message, request, local=False, start_timeout=START_TIMEOUT_S)
     print_with_next(response, as_json, _print_accepted)
 
 

@@ -82,7 +82,9 @@ HEAVY = (
 RUN_ALL = f"""
 import json, shlex, sys
 from click.testing import CliRunner
-from esb.cli import connection, esb
+from esb.cli import esb, import_lazily
+import_lazily()
+from esb.cli import connection
 parse, responses, results = connection._parse_response, [], {{}}
 connection._parse_response = lambda *response: parse(*responses.append(response) or response)
 for line in sys.argv[1:]:

@@ -1,6 +1,8 @@
-"""A bus loads the libraries that its configuration needs, and no others."""
+"""A bus loads the libraries that its configuration needs, and no others. It loads them before it runs."""
 
 import json
+import os
+import signal
 from pathlib import Path
 
 import aiohttp
@@ -86,7 +88,7 @@ async def test_a_small_bus_loads_no_large_library_and_its_plugins_still_check_ce
         name for name in found["modules"] if name.startswith(("esb.features.cluster.", "esb.features.workers."))
     ]
     # The status reads the deposits, because a lost inbox stays a problem after the bus has left its group.
-    needed = ("change_endpoints", "endpoints", "owner_targets", "status", "store", "store.deposits")
+    needed = ("change_endpoints", "endpoints", "owner_targets", "readiness", "status", "store", "store.deposits")
     assert of_groups == [f"esb.features.cluster.{name}" for name in needed]
     assert found["answers"] == [404, "not trusted"]
 
@@ -100,3 +102,43 @@ def test_plugins_on_demand_are_valid_and_have_exactly_the_listed_components(monk
     assert [(key, item.options) for key, item in listed.components.items()] == [
         (key, item.options) for key, item in imported.components.items()
     ]
+
+
+LIST_MODULES = """
+import json, pathlib, signal, sys
+
+def write_modules(*_):
+    file = pathlib.Path(__file__).with_name("modules.tmp")
+    file.write_text(json.dumps(sorted(sys.modules)))
+    file.rename(file.with_suffix(".json"))
+
+signal.signal(signal.SIGUSR2, write_modules)
+"""
+
+
+async def read_modules(bus: BusProcess) -> set[str]:
+    file = bus.folder / "plugins" / "modules.json"
+    assert bus.process is not None
+    os.kill(bus.process.pid, signal.SIGUSR2)
+    await until(file.exists)
+    names = set(json.loads(file.read_text()))
+    file.unlink()
+    return names
+
+
+@pytest.mark.slow
+async def test_a_running_bus_imports_nothing_while_it_takes_messages_and_answers_the_status(tmp_path: Path) -> None:
+    port = free_port()
+    (tmp_path / "routes.toml").write_text(CONFIG.format(port=port).replace('{ python = "look:look" }, ', ""))
+    (tmp_path / "plugins").mkdir()
+    (tmp_path / "plugins" / "list_modules.py").write_text(LIST_MODULES)
+    async with BusProcess(tmp_path, fork=False).running(port) as bus, aiohttp.ClientSession() as session:
+        await until(lambda: "next: esb status" in bus.log.read_text())
+        before = await read_modules(bus)
+        for body in ('{"order": 1}', "no JSON"):
+            async with session.post(f"http://127.0.0.1:{port}/orders", data=body) as answer:
+                assert answer.status < 500
+        await until(lambda: list((tmp_path / "out").glob("[!.]*")))
+        for path in ("/status", "/ready", "/health", "/metrics"):
+            assert (await bus.ask(path))[0] == 200
+        assert await read_modules(bus) - before == set()

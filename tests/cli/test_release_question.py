@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
+from esb.admin.held.dead_letter_commands import show_held
 from esb.admin.held.failed_deliveries import DeliveryTrial
 from esb.cli import esb
 from esb.cli.repair import dead_letters, release, selection
@@ -18,7 +19,7 @@ def test_an_outdated_dead_letter_is_sent_only_after_a_yes(
 ) -> None:
     released = []
 
-    def call_api(file: None, method: str, path: str, request: dict[str, Any]) -> dict[str, Any]:
+    def call_api(file: None, handler: object, request: dict[str, Any]) -> dict[str, Any]:
         if request.get("keep_newer", True):
             return {"released": 0, "warnings": ["overwrites"], "outdated": ["m.x"], "next": "esb status"}
         released.append(request["ids"])
@@ -47,8 +48,8 @@ def test_a_choice_is_made_for_the_writes_that_were_shown(
     released, writes = [], [{"target": name, "id": f"m.{name}", "is_sure": True} for name in ("crm", "erp")]
     preview = {"writes": writes, "changed": [{**writes[1], "differences": ["amount: 400, was 901"]}]}
 
-    def call_api(file: None, method: str, path: str, request: dict[str, Any]) -> dict[str, Any]:
-        if method == "GET":
+    def call_api(file: None, handler: object, request: dict[str, Any]) -> dict[str, Any]:
+        if handler is show_held:
             return {"letters": [{"id": "m", "release": preview}], "after": None}
         if request.get("writes") == [] or not request.get("choice"):
             return {"released": 0, "undecided": [{"id": "m", "reason": "differs"}], "next": "esb status"}
@@ -70,7 +71,7 @@ def test_a_replay_asks_before_it_overwrites_a_newer_value(
     trial = DeliveryTrial(id="m.x", route="r", target="x", accepted_at=0, failure="400", verdict="passes")
     sent, outcome = [], {"replayed": 1, "had": 0, "failed": [], "open": [], "left": 0}
     monkeypatch.setattr(planned_commands, "_try_deliveries", lambda *given: ([trial], 0, [], ["overwrites"], NO_NAMES))
-    monkeypatch.setattr(planned_commands, "call_api", lambda *given, **options: {"targets": []})
+    monkeypatch.setattr(planned_commands, "call_api", lambda *given, **options: {"targets": [], "seen": ""})
     monkeypatch.setattr(planned_commands, "_send", lambda *given: sent.append(given) or (outcome, {}))
     monkeypatch.setattr(release.os, "isatty", lambda number: True)
     result = CliRunner().invoke(esb, ["held", "replay", "m.x", "--through", "now"], input=answer)
@@ -102,7 +103,7 @@ OUTDATED = {"released": 0, "outdated": ["m"], "next": "esb status"}
 
 
 def test_the_flag_overwrite_insists_and_the_last_line_counts_all_that_stay(monkeypatch: pytest.MonkeyPatch) -> None:
-    def call_api(file: None, method: str, path: str, request: dict[str, Any]) -> dict[str, Any]:
+    def call_api(file: None, handler: object, request: dict[str, Any]) -> dict[str, Any]:
         again = [{"id": "n", "kind": "dead", "reason": "refused"}]
         return {**OUTDATED, "held_again": again} if request["keep_newer"] else {"released": 1, "next": "esb"}
 
@@ -115,7 +116,7 @@ def test_the_flag_overwrite_insists_and_the_last_line_counts_all_that_stay(monke
 def test_a_yes_to_overwriting_keeps_the_choice_and_may_need_another(monkeypatch: pytest.MonkeyPatch) -> None:
     choices = []
 
-    def call_api(file: None, method: str, path: str, request: dict[str, Any]) -> dict[str, Any]:
+    def call_api(file: None, handler: object, request: dict[str, Any]) -> dict[str, Any]:
         choices.append(request.get("choice"))
         undecided = {"released": 0, "undecided": [{"id": "m", "reason": "differs"}]}
         return OUTDATED if request.get("keep_newer", True) else undecided

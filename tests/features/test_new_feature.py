@@ -79,19 +79,21 @@ import click
 from esb.cli.client import call_api
 from esb.cli.options import config_option
 
+from .endpoints import read_pulse
+
 @click.command()
 @config_option
 def pulse(file):
-    click.echo(f"{call_api(file, 'GET', '/pulse')['beats']} beats")
+    click.echo(f"{call_api(file, read_pulse)['beats']} beats")
 """,
     "pages.py": """
 from esb.features.page.page_part import Page, PagePart
 from esb.features.page.page_request import MenuEntry
 
-from .endpoints import Beats
+from .endpoints import read_pulse
 
 async def show_pulse(page_request):
-    return page_request.render("pulse/beats.html", **await page_request.get(Beats, "/pulse"))
+    return page_request.render("pulse/beats.html", **await page_request.get(read_pulse))
 
 PAGE_PART = PagePart(
     pages=[Page("GET", "/ui/pulse", show_pulse)], menu=[MenuEntry("Pulse", "/ui/pulse", "system", "Bus")]

@@ -1,6 +1,8 @@
 """Runs an endpoint for a caller whose rights are limited to routes. This happens in each worker and node, because only
 the store that has a message knows its route."""
 
+# ruff: noqa: UP037 - a class would load the lazy types of fields without quotes
+
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from fnmatch import fnmatchcase
 from typing import Any, Final
@@ -31,8 +33,8 @@ class Limit(Struct, frozen=True):
     gives for the stored names of renamed routes.
     """
 
-    control: ControlBus
-    right: Right
+    control: "ControlBus"
+    right: "Right"
     patterns: str
     routes: frozenset[str]
     senders: Mapping[str, frozenset[str]]
@@ -65,7 +67,7 @@ class RouteScope(Struct, frozen=True):
     names, or None for all of the caller's, and raises Forbidden for another route. `keep` removes the entries of other
     routes from the response. A response that `is_mixed` has texts of parts that other routes share."""
 
-    rights: tuple[Right, ...]
+    rights: "tuple[Right, ...]"
     find: Callable[[Limit, Fields], Awaitable[Collection[str] | None]] = _name_no_route
     keep: Callable[[Limit, Fields, Fields], Awaitable[Fields]] = _keep_all
     is_mixed: bool = False

@@ -131,6 +131,7 @@ class AdminApi:
         self._control = create_control_bus(bus)
         self._members = Members(self._control)
         self._members.answer_nodes()
+        call_hook(esb_status)  # loads the modules of the status now, and not while the bus delivers
         self._set_access(bus.config, key, hosts, metrics.failed_logins)
 
     def _set_access(self, config: Config, key: str | None, hosts: frozenset[str], failed: Counter) -> None:

@@ -57,7 +57,9 @@ async def show_plan(control: ControlBus, request: PlanRequest) -> SignedPlan | P
 
 
 def _parse_last(request: PlanRequest) -> int:
-    last = request.get("last", DEFAULT_LAST)
+    last = request.get("last")
+    if last is None:
+        return DEFAULT_LAST
     if not 1 <= last <= 10_000:
         raise BadRequest("last must be 1 to 10000")
     return last

@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Iterator, Mapping
+from types import NoneType
 from typing import Annotated, Any, Literal, NotRequired, Required, get_args, get_origin, get_type_hints
 
 from msgspec import Struct
@@ -148,7 +149,7 @@ def _schema_of(kind: Any) -> dict[str, Any]:
     """The JSON Schema of a field of a request."""
     origin = get_origin(kind)
     inner = get_args(kind)
-    if origin in (Required, NotRequired):
+    if origin in (Required, NotRequired) or inner[1:] == (NoneType,):
         return _schema_of(inner[0])
     if origin is Annotated:
         return _schema_of(inner[0]) if isinstance(inner[1], NameMark) else {**_schema_of(inner[0]), **inner[1]}

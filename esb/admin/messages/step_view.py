@@ -9,6 +9,7 @@ from msgspec import Struct
 
 from esb.admin.access.redactor import WITHHELD, Redactor
 from esb.admin.api.merge_rules import Identity
+from esb.admin.api.payload_fields import Reason
 from esb.admin.serializers import BodyJson, to_plain, with_whole_size
 from esb.dry_run.explain import explain
 from esb.dry_run.replan import Replanner
@@ -154,6 +155,16 @@ class ExplanationJson(TypedDict):
     steps: NotRequired[list[StepJson]]
     outputs: NotRequired[list[OutputJson]]
     left_out: NotRequired[int]
+
+
+class MessageExplanation(ExplanationJson):
+    id: str
+    route: str
+    accepted: str
+    by: str
+    edited: bool
+    reason: Reason
+    trouble: str
 
 
 async def explain_steps(

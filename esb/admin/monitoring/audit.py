@@ -148,7 +148,7 @@ def _build_filter(request: RecordsRequest, names: Names) -> Callable[[Record], b
     until = parse_past_time(request.get("until"))
     who = request.get("who")
     what = request.get("what")
-    texts = [text.lower() for text in list_spellings(request.get("q", ""), names)]
+    texts = [text.lower() for text in list_spellings(request.get("q") or "", names)]
     return lambda record: (
         (not who or who == record.actor or who in _NAME_SEPARATOR.split(record.actor))
         and (not what or record.what == what)

@@ -60,7 +60,7 @@ async def list_actions(control: ControlBus, request: JournalRequest) -> Journal:
     rows = await control.query(
         message_queries.actions,
         parse_limit(request, 100),
-        texts=list_spellings(request.get("q", ""), control.names),
+        texts=list_spellings(request.get("q") or "", control.names),
         actor=request.get("who") or None,
         what=request.get("what") or None,
         since=parse_past_time(request.get("since")),

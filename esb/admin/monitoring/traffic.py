@@ -1,6 +1,8 @@
 """The traffic of routes and targets, and their connections. All figures are counts, so that the figures of several
 workers and nodes can be added."""
 
+# ruff: noqa: UP037 - a class would load the lazy types of fields without quotes
+
 import asyncio
 import math
 from collections import defaultdict
@@ -102,7 +104,7 @@ class GraphJson(TypedDict):
     routes: list[RouteLinks]
     endings: list[Ending]
     sources: dict[str, list[str]]
-    system_map: SystemMap
+    system_map: "SystemMap"
 
 
 SOURCE_SEPARATOR: Final = " · "

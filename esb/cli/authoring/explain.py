@@ -19,11 +19,12 @@ from esb.cli.terminal import print_line
 from esb.config.file_paths import find_config
 from esb.errors import ConfigError, EsbError
 lazy from esb.admin.access.redactor import Redactor
-lazy from esb.admin.messages.message_trace import MessageExplanation
+lazy from esb.admin.messages.message_trace import explain_message
 lazy from esb.admin.messages.past_configs import ConfigUnavailable, PastConfigs
-lazy from esb.admin.messages.step_view import ExplanationJson, explain_steps
-lazy from esb.admin.monitoring.bus_status import BusStatus
+lazy from esb.admin.messages.step_view import ExplanationJson, MessageExplanation, explain_steps
+lazy from esb.admin.monitoring.status import read_status
 lazy from esb.admin.request_parsing import parse_time
+lazy from esb.admin.request_types import ExplainRequest
 lazy from esb.admin.store_access import open_read_access
 lazy from esb.cli.authoring.target_output import print_target_output
 lazy from esb.cli.authoring.watching import repeat_on_save
@@ -84,13 +85,9 @@ def explain(
     if body is None:
         if output or watch:
             raise click.UsageError("--output and --watch need a route and a file: esb explain ROUTE FILE")
-        request = {
-            "id": name,
-            "at": at,
-            "unmask": unmask,
-            "disk": "1" if disk else None,
-            "steps": "1" if steps else None,
-        }
+        request = ExplainRequest(
+            id=name, at=at, unmask=unmask, disk="1" if disk else None, steps="1" if steps else None
+        )
         raise SystemExit(_print_explanation(_explain_stored(file, name, request), as_json))
     sample = Path(getattr(body, "name", ""))
     parsed = parse_headers(headers)
@@ -115,9 +112,9 @@ def _find_config_file(file: Path | None) -> Path:
         return find_config(file, os.environ)
 
 
-def _explain_stored(file: Path | None, name: str, request: dict[str, str | None]) -> ExplanationJson:
+def _explain_stored(file: Path | None, name: str, request: ExplainRequest) -> ExplanationJson:
     try:
-        return cast("MessageExplanation", call_api(file, "GET", "/explain/{id}", request))
+        return call_api(file, explain_message, request)
     except CommandError as failed:
         if name in _list_routes(file):
             raise CommandError(
@@ -129,7 +126,7 @@ def _explain_stored(file: Path | None, name: str, request: dict[str, str | None]
 def _list_routes(file: Path | None) -> Collection[str]:
     """The routes of the running bus, or else those on disk."""
     with suppress(CommandError):
-        return [route["name"] for route in cast("BusStatus", call_api(file, "GET", "/status", local=False))["routes"]]
+        return [route["name"] for route in call_api(file, read_status, local=False)["routes"]]
     return load_config(file)[0].routes
 
 

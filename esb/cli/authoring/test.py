@@ -7,7 +7,7 @@ import base64
 import logging
 from collections.abc import Coroutine, Sequence
 from pathlib import Path
-from typing import Any, BinaryIO, TypedDict, cast
+from typing import Any, BinaryIO, TypedDict
 
 import click
 from msgspec import to_builtins
@@ -27,7 +27,8 @@ from esb.plugin.registry import Registry
 from esb.testing.config_tests import Coverage, run_tests
 from esb.testing.config_tests.run_one import given_body
 from esb.testing.config_tests.wanted_files import with_wanted_files
-lazy from esb.admin.messages.inject import TestResult
+lazy from esb.admin.messages.inject import run_test
+lazy from esb.admin.request_types import TryRequest
 lazy from esb.testing.config_tests import Result
 lazy from esb.testing.config_tests.coverage import CoverageItem
 lazy from esb.testing.config_tests.generated_faults import generate_fault_tests
@@ -198,16 +199,15 @@ def _run_live_test(file: Path | None, config: Config, spec: TestSpec, stand_ins:
             **result,
             "skipped": "it defines responses of targets" if spec.answers else "it contains a crash of the bus",
         }
-    request = {
-        "name": spec.name,
-        "route": spec.route,
-        "body": base64.b64encode(given_body(config, spec)).decode(),
-        "given": format_json({key: value for key, value in spec.given.items() if key in ("header", "source")}),
-        "expect": format_json(with_wanted_files(config, spec).expect),
-        "to": stand_ins,
-        "actor": None,
-    }
-    return {**result, **cast("TestResult", call_api(file, "POST", "/try", request, local=False))}
+    request = TryRequest(
+        name=spec.name,
+        route=spec.route,
+        body=base64.b64encode(given_body(config, spec)).decode(),
+        given=format_json({key: value for key, value in spec.given.items() if key in ("header", "source")}),
+        expect=format_json(with_wanted_files(config, spec).expect),
+        to=stand_ins,
+    )
+    return {**result, **call_api(file, run_test, request, local=False, with_actor=False)}
 
 
 def _print_live_results(results: list[LiveResult]) -> None:

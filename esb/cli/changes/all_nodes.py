@@ -21,10 +21,10 @@ from esb.admin.changes.node_changes import (
 )
 from esb.cli.bus_config import describe_wrong_environment, find_bus
 from esb.cli.changes.plan_output import print_changes
-from esb.cli.client import call_api
+from esb.cli.client import call_api, call_path
 from esb.cli.output import CommandError, format_next, print_response, print_table, require_known
 from esb.cli.terminal import print_json, print_line
-lazy from esb.admin.changes.config_view import ConfigJson
+lazy from esb.admin.changes.config_view import show_config
 
 
 class GroupChange:
@@ -54,7 +54,7 @@ class GroupChange:
 
     def plan(self, moves: Sequence[str], last: int | None = None) -> None:
         """Lets each node make a plan for its files on disk, and test it with its `last` newest messages."""
-        running: ConfigJson = call_api(self._config, "GET", "/config", local=False)
+        running = call_api(self._config, show_config, local=False)
         if Path(running["file"]).name != self._config.file.name:
             raise CommandError(f"--all-nodes plans the file that each node runs, here {running['file']}", 2)
         if other := describe_wrong_environment(running):
@@ -76,7 +76,7 @@ class GroupChange:
         self._collect("earlier", {"table": name, "restore": list(restore)})
 
     def _collect(self, subject: str, request: Mapping[str, object]) -> None:
-        response: NodeChanges = call_api(self._config, "GET", f"/nodes/{subject}", request, local=False, quiet=True)
+        response: NodeChanges = call_path(self._config, "GET", f"/nodes/{subject}", request, local=False, quiet=True)
         self._nodes = list_planned(response, self._without)
         for name in self._without:
             require_known("node", name, [node["name"] for node in self._nodes])
@@ -104,7 +104,7 @@ class GroupChange:
     def _post(self, request: Mapping[str, object]) -> NodeChanges:
         hashes = {node["name"]: node["hash"] for node in self._nodes if node["state"] == "ready"}
         fields = {**request, "command": self._command, "hashes": hashes}
-        response: NodeChanges = call_api(self._config, "POST", "/nodes/change", fields, local=False, quiet=True)
+        response: NodeChanges = call_path(self._config, "POST", "/nodes/change", fields, local=False, quiet=True)
         return response
 
     def _require_no_obstacle(self) -> None:

@@ -4,7 +4,7 @@ import os
 import sys
 from contextlib import redirect_stdout
 from pathlib import Path
-from typing import Any, Literal
+from typing import Any, Literal, cast
 
 import click
 
@@ -25,8 +25,17 @@ from esb.cli.output import (
 )
 from esb.cli.terminal import print_line, print_lines
 from esb.errors import EsbError, counted
-lazy from esb.admin.changes.config_versions import Applied, AppliedFiles, Approved, History, RolledBack
-lazy from esb.admin.monitoring.bus_status import BusStatus
+lazy from esb.admin.changes.config_versions import (
+    Applied,
+    AppliedFiles,
+    RolledBack,
+    apply_plan,
+    approve_plan,
+    list_versions,
+    roll_back_config,
+)
+lazy from esb.admin.monitoring.status import read_status
+lazy from esb.admin.request_types import ApplyRequest, ApproveRequest, Limited, RollbackRequest
 lazy from esb.cli.changes.all_nodes import GroupChange
 lazy from esb.cli.changes.plan import ShownPlan, make_plan, print_plan
 lazy from esb.cli.config_files import load_config, load_last_good
@@ -97,7 +106,7 @@ def _request_apply(file: Path | None, fields: dict[str, Any]) -> AppliedFiles:
     A matching hash covers the environment too, so `--env` matters only after a refusal.
     """
     try:
-        response: AppliedFiles = call_api(file, "POST", "/apply", fields, local=False)
+        response = call_api(file, apply_plan, cast(ApplyRequest, fields), local=False)
     except CommandError as error:
         if isinstance(error.__cause__, EsbError) and error.__cause__.code == "S570":
             _require_same_environment(file)
@@ -106,7 +115,7 @@ def _request_apply(file: Path | None, fields: dict[str, Any]) -> AppliedFiles:
 
 
 def _require_same_environment(file: Path | BusConfig | None) -> None:
-    status: BusStatus = call_api(file, "GET", "/status", local=False)
+    status = call_api(file, read_status, local=False)
     if other := describe_other_environment(status):
         raise CommandError(f"S570 nothing was applied: {other}, also for esb plan", 1)
 
@@ -170,13 +179,13 @@ def approve(plan: str, moves: tuple[str, ...], why: str | None, file: Path | Non
     key = os.environ.get("ESB_KEY") or (click.prompt("key", hide_input=True) if os.isatty(0) else "")
     if not key:
         raise CommandError("the key is missing. To sign the plan, set ESB_KEY to your key", 2)
-    request = {"plan": plan, "moved": _parse_moves(moves), "key": key, "reason": why, "actor": None}
+    request = ApproveRequest(plan=plan, moved=_parse_moves(moves), key=key, reason=why or "")
     try:
-        response: Approved = call_api(file, "POST", "/approve", request, local=False)
+        response = call_api(file, approve_plan, request, local=False, with_actor=False)
     except CommandError as error:
         if not isinstance(error.__cause__, OSError) or not _needs_signatures_to_start(file):
             raise
-        response = call_api(file, "POST", "/approve", request)
+        response = call_api(file, approve_plan, request, with_actor=False)
     print_with_next(response, as_json, lambda result: print_line(f"signed by {', '.join(result['signed'])}"))
 
 
@@ -221,7 +230,7 @@ def rollback(
             _finish_change(file, applied, update, why)
         return
     request |= {"table": config_hash, "running": running}
-    response: RolledBack = call_api(file, "POST", "/rollback", request, local=False)
+    response = call_api(file, roll_back_config, cast(RollbackRequest, request), local=False)
     _warn_of_rollback(response)
     print_response(response, as_json, _print_config)
     _finish_change(file, response, update, why)
@@ -261,7 +270,7 @@ def _print_config(response: Applied) -> None:
 @table_options
 def history(limit: int, file: Path | None, as_json: bool) -> None:
     """List the configurations that have run: since when, who applied them and why, and the hash of the plan."""
-    response: History = call_api(file, "GET", "/history", {"limit": limit})
+    response = call_api(file, list_versions, Limited(limit=limit))
     rows = [
         [item["at"], item["what"], item["table"][:12], item["actor"], item["why"], item["plan"][:12]]
         for item in with_local_times(response)["changes"]

@@ -53,9 +53,8 @@ from esb.config.model import Config
 from esb.engine.register.naming import bind_offline
 from esb.errors import ConfigError, EsbError, StoreError, counted
 from esb.manual.upgrade_notes import UpgradeNote
-lazy from esb.admin.changes.config_plan import PlanHashes
-lazy from esb.admin.changes.plan_main import PlanErrors
-lazy from esb.admin.changes.plan_process import SignedPlan
+lazy from esb.admin.changes.plan_process import SignedPlan, show_plan
+lazy from esb.admin.request_types import PlanRequest
 lazy from esb.cli.changes.all_nodes import GroupChange
 
 _CORRECT: Final = "write the lines above, then: esb plan --upgrade"
@@ -266,9 +265,7 @@ def try_changed_secrets(running: PlanBasis, config: Config) -> list[RouteNote]:
     names = list_changed_secrets(running.config, config)
     if names and running.running:
         with suppress(OSError, EsbError):
-            response: SignedPlan | PlanHashes | PlanErrors = asyncio.run(
-                call_http(config, "GET", "/plan", {"last": 1, "withhold": True})
-            )
+            response = asyncio.run(call_http(config, show_plan, PlanRequest(last=1, withhold="1")))
             if response.get("wanted") == config.hash and "notes" in response:
                 return [note for note in cast("SignedPlan", response)["notes"] if note.get("secret")]
     return try_as_command(config, names)

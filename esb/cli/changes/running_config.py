@@ -18,7 +18,7 @@ from esb.engine.store.reader import query_store
 from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import EsbError
 from esb.plugin.registry import Registry
-lazy from esb.admin.monitoring.bus_status import BusStatus
+lazy from esb.admin.monitoring.status import read_status
 
 
 @contextmanager
@@ -39,7 +39,7 @@ def open_running_config(file: Path | None, wanted: Config, registry: Registry) -
 def _query_running(config: Config) -> tuple[str | None, Path]:
     """The hash and the file of the running configuration. The hash is None for a stopped bus."""
     try:
-        found: BusStatus = asyncio.run(call_http(config, "GET", "/status", {}))
+        found = asyncio.run(call_http(config, read_status))
         if other := describe_other_environment(found):
             print_line(f"! {other}", err=True)
         return found["hash"], Path(found["table"])

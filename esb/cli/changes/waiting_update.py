@@ -13,6 +13,8 @@ from esb.cli.connection import BusConfig
 from esb.cli.local_time import with_local_times
 from esb.cli.output import CommandError
 from esb.cli.terminal import print_line, print_lines
+lazy from esb.admin.changes.waiting_update import compare_waiting, update_waiting
+lazy from esb.admin.request_types import OutdatedRequest, UpdateWaitingRequest
 
 update_option = click.option(
     "--update/--no-update",
@@ -75,11 +77,14 @@ def request_report(
     config: BusConfig, target: str, update: bool, why: str | None, *, whole: bool = True
 ) -> UpdateReport:
     """Compares or updates the waiting deliveries of a target, or only the oldest, on all workers and nodes."""
-    method, path = ("POST", "/waiting/update") if update else ("GET", "/waiting/outdated")
     report: UpdateReport | None = None
     while report is None or (whole and report["after"]):
-        fields = {"target": target, "after": report and report["after"], "reason": why if update else None}
-        part: UpdateReport = call_api(config, method, path, fields, local=False)
+        after = None if report is None else report["after"]
+        if update:
+            request = UpdateWaitingRequest(target=target, after=after, reason=why or "")
+            part = call_api(config, update_waiting, request, local=False)
+        else:
+            part = call_api(config, compare_waiting, OutdatedRequest(target=target, after=after), local=False)
         report = add_report(report, part)
     return report
 

@@ -7,7 +7,8 @@ import click
 from esb.cli.client import call_api
 from esb.cli.options import config_option, table_options
 from esb.cli.output import print_response, print_table
-lazy from esb.admin.monitoring.journal import Journal
+lazy from esb.admin.monitoring.journal import Journal, list_actions
+lazy from esb.admin.request_types import JournalRequest
 
 
 @click.command(epilog="Example: esb actions --limit 10")
@@ -30,8 +31,8 @@ def actions(
     as_json: bool,
 ) -> None:
     """List the audit log: who paused, released, discarded, edited or applied what, when and why."""
-    request = {"limit": limit, "who": who, "what": what, "q": text, "since": since, "until": until}
-    response: Journal = call_api(file, "GET", "/actions", request)
+    request = JournalRequest(limit=limit, who=who, what=what, q=text, since=since, until=until)
+    response = call_api(file, list_actions, request)
     print_response(response, as_json, _print_actions)
 
 

@@ -6,7 +6,7 @@ import re
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Final, cast
 
 import click
 import msgspec
@@ -24,7 +24,9 @@ from esb.config.durable_write import write_whole
 from esb.errors import counted
 from esb.keys import Key, Keys, parse_keys
 from esb.redaction import Secrets
-lazy from esb.admin.monitoring.audit import Records, StoreRecord, Verified, VerifiedStore
+lazy from esb.admin.monitoring.audit import StoreRecord, VerifiedStore, verify_chains
+lazy from esb.admin.monitoring.audit import list_records as list_records_handler
+lazy from esb.admin.request_types import RecordsRequest, VerifyRequest
 lazy from esb.config.model import Config
 
 _LOG_AUDIT: Final = 13
@@ -175,7 +177,7 @@ def _read_records(config: BusConfig, request: Mapping[str, object], most: int | 
     is_complete = has_more = True
     while has_more:
         page = {**request, "after": list(positions.values()), "limit": min(most or PAGE_RECORDS, PAGE_RECORDS)}
-        response: Records = call_api(config, "GET", "/audit", page)
+        response = call_api(config, list_records_handler, cast(RecordsRequest, page))
         is_complete, has_more = is_complete and _is_complete(response), False
         for name, store in {store["id"]: store for store in response["stores"]}.items():
             for record in store["records"]:
@@ -213,8 +215,8 @@ def verify(head: Path | None, save_head: Path | None, file: Path | None, as_json
     signing = None if head is None and save_head is None else load_reachable_config(file)[0]
     keys = None if signing is None else signing_keys(signing)
     saved = {} if head is None or keys is None else read_heads(head, keys)
-    response: Verified = call_api(
-        signing or file, "GET", "/audit/verify", {"heads": [f"{name}:{link}" for name, link in saved.items()]}
+    response = call_api(
+        signing or file, verify_chains, VerifyRequest(heads=[f"{name}:{link}" for name, link in saved.items()])
     )
     stores: list[VerifiedStore] = list({(store["id"], store["folder"]): store for store in response["stores"]}.values())
     missing: list[str] = sorted(saved.keys() - {store["id"] for store in stores})

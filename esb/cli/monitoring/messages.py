@@ -28,16 +28,19 @@ from esb.cli.sent import print_sent
 from esb.cli.terminal import print_line, print_lines, print_text
 from esb.errors import counted
 from esb.redaction import printable
-lazy from esb.admin.messages.message_trace import Trace, TracedMessage
+lazy from esb.admin.messages import message_view, search
+lazy from esb.admin.messages.message_trace import Trace, TracedMessage, trace_message
 lazy from esb.admin.messages.message_view import (
     DecidedCase,
     DeliveryDetails,
     MessageDetails,
     MessageList,
     MessageWithBody,
+    list_messages,
 )
 lazy from esb.admin.messages.search import SearchResult
 lazy from esb.admin.messages.waiting_reasons import WaitJson
+lazy from esb.admin.request_types import MessageRequest, MessagesRequest, SearchRequest, TraceRequest
 lazy from esb.admin.serializers import MessageJson
 
 MAX_CASES = 12
@@ -67,7 +70,7 @@ TAIL_START_COUNT = 10
 def messages(context: click.Context, /, file: Path | None, as_json: bool, **filters: Any) -> None:
     """List the newest messages; `esb messages show ID` shows one with its deliveries."""
     if context.invoked_subcommand is None:
-        response: MessageList = call_api(file, "GET", "/messages", filters)
+        response = call_api(file, list_messages, cast(MessagesRequest, filters))
         print_response(response, as_json, _print_messages)
         newest = response["messages"][:1]
         print_next({"next": f"esb messages show {newest[0]['id']}" if newest else "esb status"})
@@ -119,8 +122,8 @@ def search_messages(context: click.Context, /, file: Path | None, as_json: bool,
     matches, the command prints its history. A text that is no key is also looked for in the bodies of held messages.
 
     The exit code is 1 if the search ran out of time, because messages may then be missing."""
-    response: SearchResult = call_api(
-        file, "GET", "/search", {**criteria, "bodies": "1" if criteria["bodies"] else None}
+    response = call_api(
+        file, search.search_messages, cast(SearchRequest, {**criteria, "bodies": "1" if criteria["bodies"] else None})
     )
     uid = None if as_json or criteria["before"] else single_hit(response)
     if uid is not None:
@@ -171,8 +174,8 @@ def _print_hits(response: SearchResult) -> None:
 def show_message(name: str, body: bool, unmask: str | None, file: Path | None, as_json: bool) -> None:
     """Show one message with its deliveries. The output includes each attempt, the request and the response. Name the
     message by a business key, or by the first eight characters of its ID."""
-    request = {"id": name, "unmask": unmask, **({"body": "1"} if body else {})}
-    response: MessageDetails | MessageWithBody = read_message(file, "/messages/{id}", request)
+    request = MessageRequest(id=name, unmask=unmask, body="1" if body else None)
+    response = read_message(file, message_view.show_message, request)
     print_with_next(response, as_json, print_message)
 
 
@@ -243,7 +246,7 @@ def tail(file: Path | None, as_json: bool, route: str | None, every: float, coun
     remaining = count
     with_headers = True
     while remaining is None or remaining > 0:
-        response: MessageList = call_api(file, "GET", "/messages", {"route": route, "limit": 200}, local=False)
+        response = call_api(file, list_messages, MessagesRequest(route=route, limit=200), local=False)
         new: list[MessageJson] = [
             item for item in reversed(response["messages"]) if seen.get(item["id"]) != item["state"]
         ]
@@ -268,7 +271,7 @@ def trace(name: str, file: Path | None, as_json: bool) -> None:
 
     Name the message by its ID, or by a business key that the route defines in `keys`, such as order=4711 or just
     4711."""
-    response: Trace = read_message(file, "/trace/{id}", {"id": name})
+    response = read_message(file, trace_message, TraceRequest(id=name))
     print_with_next(response, as_json, _print_journeys)
 
 

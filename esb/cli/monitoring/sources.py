@@ -1,7 +1,7 @@
 """`esb sources`: shows the positions and the lag of sources, and resets a position."""
 
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 from uuid import uuid4
 
 import click
@@ -14,8 +14,10 @@ from esb.cli.terminal import print_line
 from esb.errors import counted
 from esb.redaction import printable
 lazy from esb.admin.monitoring.source_lag import SourceLag
-lazy from esb.admin.operation.source_seek import SourceSought
-lazy from esb.admin.operation.sources import SourceList, SourcePosition, SourceReset
+lazy from esb.admin.operation.source_seek import SourceSought, seek_source
+lazy from esb.admin.operation.sources import SourceList, SourcePosition, list_sources
+lazy from esb.admin.operation.sources import reset_source as reset_source_handler
+lazy from esb.admin.request_types import ResetSourceRequest, SeekSourceRequest
 
 
 @click.group(invoke_without_command=True, epilog="Example: esb sources")
@@ -25,7 +27,7 @@ lazy from esb.admin.operation.sources import SourceList, SourcePosition, SourceR
 def sources(context: click.Context, file: Path | None, as_json: bool) -> None:
     """Show the saved position of each source that has one, by partition for a broker, and its lag."""
     if context.invoked_subcommand is None:
-        response: SourceList = call_api(file, "GET", "/sources")
+        response = call_api(file, list_sources)
         print_response(response, as_json, _print_sources)
 
 
@@ -87,12 +89,12 @@ def reset_source(
     if any(value is not None for value in seek.values()):
         if pairs:
             raise click.BadParameter("it does not go with --offset, --time or --partition", param_hint="--set")
-        sought: SourceSought = call_api(file, "POST", "/sources/seek", {"name": name, "reason": reason, **seek})
+        sought = call_api(file, seek_source, cast(SeekSourceRequest, {"name": name, "reason": reason, **seek}))
         print_with_next(sought, as_json, _print_offsets)
     else:
         values = {key.strip(): value.strip() for key, _, value in (pair.partition("=") for pair in pairs)}
-        request = {"name": name, "values": values, "id": uuid4().hex, "reason": reason}
-        response: SourceReset = call_api(file, "POST", "/sources/reset", request)
+        request = ResetSourceRequest(name=name, values=values, id=uuid4().hex, reason=reason or "")
+        response = call_api(file, reset_source_handler, request)
         print_with_next(response, as_json, lambda result: print_line(f"{result['reset']} is at {result['position']}"))
 
 

@@ -36,7 +36,7 @@ from esb.hooks import call_hook
 lazy from esb.admin.messages.backlog import WaitingList
 lazy from esb.admin.monitoring.bus_status import BusStatus
 lazy from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
-lazy from esb.admin.monitoring.status import Accounting
+lazy from esb.admin.monitoring.status import Accounting, check_accounting, read_status
 
 HEALTH_CHECK_WAIT_S: Final = 1.0
 """How long `--running` waits while the bus checks changed files. A health check has a time limit."""
@@ -59,7 +59,7 @@ def status(file: Path | None, as_json: bool, is_unfolded: bool, html: bool, runn
     """Show routes, targets, waiting deliveries and problems. If they do not fit on the screen, idle routes and
     targets are left out, and the problems come last."""
     config = find_bus(file, wait_s=HEALTH_CHECK_WAIT_S)[0] if running else file
-    response: BusStatus = call_api(config, "GET", "/status", local=not running)
+    response = call_api(config, read_status, local=not running)
     if html:
         print_text(_render_html(file, response))
     else:
@@ -324,7 +324,7 @@ def _pause_reason(item: RouteStatus | TargetStatus, restored: set[str]) -> str:
 def account(file: Path | None, as_json: bool) -> None:
     """Check the accounting: every accepted message has an outcome or waits. Exits with 1 when the figures do not
     balance."""
-    response: Accounting = call_api(file, "GET", "/account")
+    response = call_api(file, check_accounting)
     print_response(response, as_json, _print_accounting)
     if not response["balanced"]:
         raise CommandError("the accounting does not balance", 1)

@@ -7,7 +7,6 @@ from esb.errors import counted
 lazy from esb.admin.monitoring.bus_status import BusStatus
 lazy from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
 
-QUEUES = tuple(STATE_OF_QUEUE)
 STATE_OF_KIND = frozendict({"held": "held", **STATE_OF_QUEUE})
 """The state of an item for each kind of held items."""
 

@@ -9,7 +9,9 @@ from esb.cli.options import config_option, json_option, table_options
 from esb.cli.output import print_table, print_with_next
 from esb.cli.terminal import print_line
 from esb.errors import counted
-lazy from esb.admin.operation.topics import EventsReplayed, TopicList
+lazy from esb.admin.operation.topics import TopicList, list_topics
+lazy from esb.admin.operation.topics import replay_subscription as replay_subscription_handler
+lazy from esb.admin.request_types import ReplayEventsRequest
 
 
 @click.group(invoke_without_command=True, epilog="Example: esb topics")
@@ -19,7 +21,7 @@ lazy from esb.admin.operation.topics import EventsReplayed, TopicList
 def topics(context: click.Context, file: Path | None, as_json: bool) -> None:
     """List topics with their stored events, and subscriptions with their unread events."""
     if context.invoked_subcommand is None:
-        response: TopicList = call_api(file, "GET", "/topics")
+        response = call_api(file, list_topics)
         print_with_next(response, as_json, _print_topics)
 
 
@@ -43,7 +45,7 @@ def replay_subscription(name: str, since: str, reason: str | None, file: Path | 
     """Send the events since a given time to one subscription again. They become new messages of its route, so its
     targets get them again. A route with `once` recognizes them as duplicates.
     """
-    request = {"name": name, "since": since, "reason": reason}
-    response: EventsReplayed = call_api(file, "POST", "/topics/replay", request)
+    request = ReplayEventsRequest(name=name, since=since, reason=reason or "")
+    response = call_api(file, replay_subscription_handler, request)
     events = counted(response["events"], "event")
     print_with_next(response, as_json, lambda result: print_line(f"{result['replayed']} gets {events} again"))

@@ -13,7 +13,9 @@ from esb.cli.options import config_option, json_option, table_options
 from esb.cli.output import CommandError, print_table, print_with_next
 from esb.cli.terminal import print_line
 lazy from esb.admin.messages.backlog import WaitingList
-lazy from esb.admin.operation.targets import Retried
+lazy from esb.admin.messages.message_view import list_waiting
+lazy from esb.admin.operation.targets import retry_now
+lazy from esb.admin.request_types import TargetAction, WaitingRequest
 
 
 @click.group(invoke_without_command=True, epilog="Example: esb waiting --target erp")
@@ -29,7 +31,7 @@ def waiting(
     """List the deliveries and messages that are waiting, with the reason and what you can do. To retry them at once,
     type `esb waiting now TARGET`."""
     if context.invoked_subcommand is None:
-        response: WaitingList = call_api(file, "GET", "/waiting", {"target": target, "limit": limit})
+        response = call_api(file, list_waiting, WaitingRequest(target=target, limit=limit))
         print_with_next(response, as_json, _print_waiting)
         if fail_if_any and (response["groups"] or response["messages"]):
             raise CommandError("there are waiting deliveries or messages", 1)
@@ -71,5 +73,5 @@ add_verbs(waiting)
 @json_option
 def waiting_now(target: str, file: Path | None, as_json: bool) -> None:
     """Retry all waiting deliveries of a target now, for example when the target works again."""
-    response: Retried = call_api(file, "POST", "/now", {"target": target})
+    response = call_api(file, retry_now, TargetAction(target=target))
     print_with_next(response, as_json, print_due)

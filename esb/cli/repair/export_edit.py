@@ -4,7 +4,7 @@ import base64
 import os
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Any, Literal, TypedDict, get_args
+from typing import Any, Literal, TypedDict, cast, get_args
 
 import click
 import msgspec
@@ -25,8 +25,10 @@ from esb.cli.repair.selection import (
 )
 from esb.cli.terminal import escape_document, print_line, print_text
 from esb.redaction import printable
+lazy from esb.admin.held import dead_letter_commands
 lazy from esb.admin.held.dead_letter_commands import Edited
 lazy from esb.admin.held.dead_letter_details import HeldDetails
+lazy from esb.admin.request_types import EditRequest
 lazy from esb.admin.serializers import BodyJson
 
 _NEEDS_PAYLOADS = "this needs the right to see payloads: payloads = true in [user.NAME]"
@@ -162,8 +164,7 @@ def _edit_one(
 ) -> Edited:
     """Replaces the body of one item. With `other` an item that already has this body is left alone."""
     request = {"kind": kind, "id": name, "body": base64.b64encode(data).decode(), **fields, "other": other}
-    response: Edited = call_api(file, "POST", "/held/{kind}/edit", request)
-    return response
+    return call_api(file, dead_letter_commands.edit_held, cast(EditRequest, request))
 
 
 def _edit_all(

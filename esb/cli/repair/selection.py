@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import batched
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import click
 
@@ -15,8 +15,9 @@ from esb.cli.monitoring.status_problems import STATE_OF_KIND
 from esb.cli.options import combine_options
 from esb.cli.output import CommandError, print_next, print_response
 from esb.cli.terminal import print_line
-lazy from esb.admin.held.dead_letter_commands import Discarded, HeldPage
+lazy from esb.admin.held.dead_letter_commands import discard_held, show_held
 lazy from esb.admin.held.dead_letter_details import HeldDetails
+lazy from esb.admin.request_types import DiscardRequest, HeldDetailsRequest
 lazy from esb.admin.serializers import WithLater
 
 selection_options = combine_options(
@@ -101,7 +102,7 @@ def read_dead_letters(
                 "limit": _PAGE_SIZE_WITH_BODIES if whole else _PAGE_SIZE,
                 "after": after,
             }
-            response: HeldPage = call_api(file, "GET", "/held/{kind}/show", page)
+            response = call_api(file, show_held, cast(HeldDetailsRequest, page))
             yield from response["letters"]
             after = response["after"]
             if after is None:
@@ -110,7 +111,7 @@ def read_dead_letters(
 
 def run_discard(file: Path | None, as_json: bool, request: dict[str, Any]) -> None:
     """Discards the selected items and prints their number. Ends with 1 when the named ones are not there."""
-    response: Discarded = call_api(file, "POST", "/held/{kind}/discard", request)
+    response = call_api(file, discard_held, cast(DiscardRequest, request))
     print_response(response, as_json, lambda result: print_line(f"{result['discarded']} discarded"))
     check_later(response)
     if not response["discarded"] and (request.get("ids") or request.get("group")):

@@ -5,18 +5,14 @@
 Begin with `watcher.py`.
 """
 
-from collections.abc import Iterable, Sequence
-
-lazy from prometheus_client import Metric
+from collections.abc import Sequence
 
 from esb.hooks import hook
-lazy from esb.admin.control_bus import ControlBus
 lazy from esb.admin.endpoints import Endpoint, list_declared
-lazy from esb.admin.monitoring.bus_status import BusStatus
 lazy from esb.admin.monitoring.status_part import StatusPart
 lazy from esb.engine.bus import Bus
 lazy from esb.features.alerts import endpoints, figures
-lazy from esb.features.alerts.gauges import alarm_gauges, read_details
+lazy from esb.features.alerts.gauges import read_gauges
 lazy from esb.features.alerts.pages import PAGE_PART
 lazy from esb.features.alerts.records import channel_problems, read_open_names, read_status_fields
 lazy from esb.features.alerts.watcher import run_alerts
@@ -43,8 +39,4 @@ def esb_endpoints() -> Sequence[Endpoint]:
 
 @hook
 def esb_status() -> StatusPart:
-    return StatusPart(fields=read_status_fields, problems=channel_problems, names=read_open_names, gauges=_read_gauges)
-
-
-async def _read_gauges(control: ControlBus, status: BusStatus) -> Iterable[Metric]:
-    return alarm_gauges(status, await read_details(control))
+    return StatusPart(fields=read_status_fields, problems=channel_problems, names=read_open_names, gauges=read_gauges)

@@ -8,7 +8,8 @@ from esb.cli.client import call_api
 from esb.cli.options import config_option, json_option, table_options
 from esb.cli.output import CommandError, print_next, print_response, print_table
 from esb.cli.terminal import print_line
-lazy from esb.features.alerts.endpoints import AlertList, ChannelTested
+lazy from esb.features.alerts import endpoints
+lazy from esb.features.alerts.endpoints import AlertList, AlertsRequest, TestAlertRequest, list_alerts
 
 
 @click.group(invoke_without_command=True, epilog="Example: esb alerts --all")
@@ -19,7 +20,7 @@ lazy from esb.features.alerts.endpoints import AlertList, ChannelTested
 def alerts(context: click.Context, everything: bool, file: Path | None, as_json: bool) -> None:
     """List the open incidents of the alerts, and who was notified."""
     if context.invoked_subcommand is None:
-        response: AlertList = call_api(file, "GET", "/alerts", {"all": "1"} if everything else {})
+        response = call_api(file, list_alerts, AlertsRequest(all="1" if everything else None))
         print_response(response, as_json, _print_incidents)
 
 
@@ -50,7 +51,7 @@ def _print_incidents(response: AlertList) -> None:
 @json_option
 def send_test(channel: str, file: Path | None, as_json: bool) -> None:
     """Let the running bus send a test notification to one `[notify.NAME]`. Exits with 1 when it is not accepted."""
-    response: ChannelTested = call_api(file, "POST", "/alerts/test", {"channel": channel})
+    response = call_api(file, endpoints.send_test, TestAlertRequest(channel=channel))
     print_response(response, as_json, lambda item: print_line(f"notify.{item['channel']}: {item['said']}"))
     if not response["ok"]:
         raise CommandError("S720 the notification was not sent", 1)

@@ -18,7 +18,7 @@ from esb.features.alerts.records import incident_json, read_incidents
 class AlertsRequest(TypedDict, total=False):
     """A request for the open incidents. `all` adds the resolved ones."""
 
-    all: Flag
+    all: Flag | None
 
 
 class TestAlertRequest(Action):

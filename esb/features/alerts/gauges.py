@@ -40,6 +40,10 @@ async def read_details(control: ControlBus) -> Details:
     return Details(held, await read_certificates(control), oldest, await control.query(count_outdated))
 
 
+async def read_gauges(control: ControlBus, status: BusStatus) -> Iterable[Metric]:
+    return alarm_gauges(status, await read_details(control))
+
+
 def alarm_gauges(status: BusStatus, details: Details) -> Iterator[Metric]:
     """The gauges of one scrape."""
     yield from _of_targets(status, details)

@@ -4,13 +4,16 @@ from typing import Final
 
 from aiohttp import web
 
-from esb.features.alerts.endpoints import AlertList
+from esb.features.alerts import endpoints
+from esb.features.alerts.endpoints import AlertsRequest
 from esb.features.page.page_part import Page, PagePart
 from esb.features.page.page_request import MenuCount, MenuEntry, PageRequest
 
 
 async def list_alerts(page_request: PageRequest) -> web.Response:
-    return page_request.render("alerts/list.html", found=await page_request.get(AlertList, "/alerts", all="1"))
+    return page_request.render(
+        "alerts/list.html", found=await page_request.get(endpoints.list_alerts, AlertsRequest(all="1"))
+    )
 
 
 PAGE_PART: Final = PagePart(

@@ -17,7 +17,8 @@ from msgspec.structs import replace
 from esb.admin.api.members import Members
 from esb.admin.api.name_fields import show_subject
 from esb.admin.control_bus import create_control_bus
-from esb.admin.endpoints import find_endpoint
+from esb.admin.endpoints import endpoint_of
+from esb.admin.held.dead_letter_commands import list_held, show_held
 from esb.clock import sleep_or_event
 from esb.config.model import Config
 from esb.engine.bus import Bus
@@ -295,7 +296,7 @@ async def read_refusals(members: Members, incident: AlertIncident, shown_subject
     groups = []
     for queue in (queue for kind, queue in HELD_QUEUES if kind in kinds):
         with suppress(EsbError):
-            _, held = await members.ask_all(find_endpoint("GET", "/held/{kind}"), {"kind": queue, scope: name})
+            _, held = await members.ask_all(endpoint_of(list_held), {"kind": queue, scope: name})
             current = [item for item in held.get("groups", ()) if item["count"] > item.get("outdated", 0)]
             largest = sorted(current, key=lambda item: -item["count"])[:MAX_GROUPS]
             groups += [item for item in largest if item["target"] or await _is_refused(members, queue, item["example"])]
@@ -305,6 +306,6 @@ async def read_refusals(members: Members, incident: AlertIncident, shown_subject
 
 async def _is_refused(members: Members, queue: str, uid: str) -> bool:
     """Whether a message is held for the failure of a request to a target."""
-    _, shown = await members.ask_all(find_endpoint("GET", "/held/{kind}/show"), {"kind": queue, "ids": [uid]})
+    _, shown = await members.ask_all(endpoint_of(show_held), {"kind": queue, "ids": [uid]})
     calls = [call for item in shown.get("letters", ()) for call in item.get("failed_calls", ())]
     return any(requested_route(call["target"]) is None for call in calls)

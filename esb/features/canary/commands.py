@@ -1,17 +1,27 @@
 """`esb canary`: tries a configuration on some of the messages before it runs."""
 
 from pathlib import Path
+from typing import Any
 
 import click
 
 from esb.admin.changes.impact_words import describe_left_out
+from esb.admin.endpoints.declarations import Handler
 from esb.cli.client import call_api
 from esb.cli.message_names import print_impact
 from esb.cli.options import config_option, json_option
 from esb.cli.output import print_next, print_response, print_with_next
 from esb.cli.terminal import print_line, print_lines
 from esb.errors import counted
-lazy from esb.features.canary.endpoints import CanaryState, CanaryStatus, NoCanaryStatus
+from esb.features.canary.endpoints import (
+    CanaryState,
+    CanaryStatus,
+    NoCanaryStatus,
+    canary_status,
+    promote_canary,
+    start_canary,
+    undo_canary,
+)
 
 
 @click.group(epilog="Example: esb canary status")
@@ -24,7 +34,7 @@ def canary() -> None:
 @json_option
 def status(file: Path | None, as_json: bool) -> None:
     """Show the state of the trial: different results, sent deliveries, and the reason if it was undone."""
-    response: CanaryStatus | NoCanaryStatus = call_api(file, "GET", "/canary", {}, local=False)
+    response = call_api(file, canary_status, local=False)
     print_with_next(response, as_json, _print_trial)
 
 
@@ -62,14 +72,14 @@ def _print_trial(response: CanaryStatus | NoCanaryStatus) -> None:
         print_line("the trial is complete, and no limit was exceeded")
 
 
-def _decision_command(word: str, example: str, about: str) -> click.Command:
-    """One of the commands `start undo promote`, which differ only in their path."""
+def _decision_command(word: str, handler: Handler[Any, CanaryState], example: str, about: str) -> click.Command:
+    """One of the commands `start undo promote`, which differ only in their handler."""
 
     @config_option
     @json_option
     @click.option("--why", "--reason", "why", help="The reason, which the audit log records.")
     def decide(file: Path | None, as_json: bool, why: str | None, **seen: str | None) -> None:
-        response: CanaryState = call_api(file, "POST", f"/canary/{word}", {"reason": why, **seen}, local=False)
+        response = call_api(file, handler, {"reason": why, **seen}, local=False)
         print_response(
             response, as_json, lambda result: print_line(f"configuration {result['table'][:12]}: {result['state']}")
         )
@@ -82,18 +92,22 @@ def _decision_command(word: str, example: str, about: str) -> click.Command:
 
 canary.add_command(
     _decision_command(
-        "start", "esb canary start", "Start the trial of the file in its present state, also after it was undone."
+        "start",
+        start_canary,
+        "esb canary start",
+        "Start the trial of the file in its present state, also after it was undone.",
     )
 )
 canary.add_command(
     _decision_command(
         "undo",
+        undo_canary,
         'esb canary undo --why "wrong prices"',
         "End the trial at once: the running configuration handles all messages again.",
     )
 )
 _promote = _decision_command(
-    "promote", "esb canary promote", "Apply the configuration on trial, exactly as it was tried."
+    "promote", promote_canary, "esb canary promote", "Apply the configuration on trial, exactly as it was tried."
 )
 _tried_option = click.option("--configuration", metavar="HASH", help="Only if this configuration is still on trial.")
 canary.add_command(_tried_option(_promote))

@@ -1,5 +1,7 @@
 """Endpoints for the canary: its status, and the commands that start, undo and promote it."""
 
+# ruff: noqa: UP037 - a class would load the lazy types of fields without quotes
+
 from collections.abc import Sequence
 from typing import Literal, TypedDict
 
@@ -53,7 +55,7 @@ class SentMessages(TypedDict):
 class CanaryStatus(WithNext):
     """The state and the results of a canary trial. `table` is the hash of the tried configuration."""
 
-    state: State
+    state: "State"
     why: str
     file: str
     table: str

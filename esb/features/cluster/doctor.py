@@ -1,9 +1,9 @@
 """The checks of `esb doctor` for the broker and the other nodes."""
 
 import asyncio
-from typing import Final, cast
+from typing import Final
 
-from esb.admin.serializers import NodeJson, NodeList
+from esb.admin.serializers import NodeJson
 from esb.cli.cli_part import DoctorChecks, Finding
 from esb.cli.client import call_http
 from esb.cli.doctor import make_finding
@@ -11,6 +11,7 @@ from esb.config.model import Config
 from esb.errors import ConfigError, SecretMissing
 from esb.features.cluster.rabbitmq.connect import Server, check_host, parse_server
 from esb.redaction import Secrets
+lazy from esb.features.cluster.endpoints import list_nodes
 
 
 def _check_broker(config: Config) -> list[Finding]:
@@ -33,7 +34,7 @@ async def _check_broker_hosts(server: Server) -> list[Finding]:
 
 
 def _check_nodes(config: Config) -> list[Finding]:
-    nodes: list[NodeJson] = cast(NodeList, asyncio.run(call_http(config, "GET", "/nodes", {})))["nodes"]
+    nodes: list[NodeJson] = asyncio.run(call_http(config, list_nodes))["nodes"]
     return [_check_node(item, nodes[0]) for item in nodes[1:]]
 
 

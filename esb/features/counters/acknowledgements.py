@@ -28,7 +28,7 @@ class CloseAcksRequest(ActionWithReason):
     """A request to close interchanges by their ids, or all refused and overdue ones of a target."""
 
     ids: NotRequired[list[str]]
-    target: NotRequired[str]
+    target: NotRequired[str | None]
 
 
 class AwaitedJson(TypedDict):

@@ -10,9 +10,18 @@ from esb.cli.client import call_api
 from esb.cli.options import config_option, json_option, table_options
 from esb.cli.output import CommandError, print_response, print_table, print_with_next
 from esb.cli.terminal import print_line
+lazy from esb.admin.request_types import ActionWithReason
 lazy from esb.admin.serializers import CounterList
-lazy from esb.features.counters.acknowledgements import AcksClosed, AwaitedJson, AwaitedList
-lazy from esb.features.counters.endpoints import CountersConfirmed, CounterSet
+lazy from esb.features.counters import endpoints
+lazy from esb.features.counters.acknowledgements import (
+    AcksRequest,
+    AwaitedJson,
+    AwaitedList,
+    CloseAcksRequest,
+    close_acknowledgements,
+    list_acknowledgements,
+)
+lazy from esb.features.counters.endpoints import SetCounterRequest, list_counters
 
 MAX_CONFIRMED = 10_000
 """The longest list that the admin API returns."""
@@ -27,7 +36,7 @@ _REASON_HELP = "The reason, which the audit log records."
 def acks(context: click.Context, limit: int, file: Path | None, as_json: bool) -> None:
     """List the interchanges that a partner has refused, and those that wait for their acknowledgement."""
     if context.invoked_subcommand is None:
-        response: AwaitedList = call_api(file, "GET", "/acks", {"limit": limit})
+        response = call_api(file, list_acknowledgements, AcksRequest(limit=limit))
         print_with_next(response, as_json, _print_acks)
 
 
@@ -55,7 +64,7 @@ def close_acks(ids: tuple[str, ...], target: str | None, reason: str, file: Path
     if target is not None and os.isatty(0) and not as_json:
         ids += _confirm_problems(file, target)
         target = None
-    response: AcksClosed = call_api(file, "POST", "/acks/close", {"ids": ids, "target": target, "reason": reason})
+    response = call_api(file, close_acknowledgements, CloseAcksRequest(ids=list(ids), target=target, reason=reason))
     print_with_next(response, as_json, lambda result: print_line(f"closed: {result['closed']}"))
 
 
@@ -64,7 +73,7 @@ def _confirm_problems(file: Path | None, target: str) -> tuple[str, ...]:
 
     Raises CommandError if there are none, or the person declines.
     """
-    found: AwaitedList = call_api(file, "GET", "/acks", {"target": target, "limit": MAX_CONFIRMED})
+    found = call_api(file, list_acknowledgements, AcksRequest(target=target, limit=MAX_CONFIRMED))
     problems = [item for item in found["acks"] if item["state"] != "waiting"]
     if not problems:
         raise CommandError("no interchange of this target is refused or overdue. See esb acks", 1)
@@ -81,7 +90,7 @@ def _confirm_problems(file: Path | None, target: str) -> tuple[str, ...]:
 def counters(context: click.Context, file: Path | None, as_json: bool) -> None:
     """List the counters with the number that each gives next."""
     if context.invoked_subcommand is None:
-        response: CounterList = call_api(file, "GET", "/counters")
+        response = call_api(file, list_counters)
         print_response(response, as_json, _print_counters)
 
 
@@ -107,8 +116,8 @@ def _print_counters(response: CounterList) -> None:
 @json_option
 def set_counter(name: str, number: int, reason: str, lower: bool, file: Path | None, as_json: bool) -> None:
     """Set the number that a counter gives next. An unknown name makes a new counter."""
-    request = {"name": name, "number": number, "reason": reason, "lower": lower}
-    response: CounterSet = call_api(file, "POST", "/counters/set", request)
+    request = SetCounterRequest(name=name, number=number, reason=reason, lower=lower)
+    response = call_api(file, endpoints.set_counter, request)
     before = "it is new" if response["before"] is None else f"not {response['before']}"
     print_with_next(response, as_json, lambda result: print_line(f"{name} gives {number} next; {before}"))
 
@@ -119,7 +128,7 @@ def set_counter(name: str, number: int, reason: str, lower: bool, file: Path | N
 @json_option
 def confirm_counters(reason: str, file: Path | None, as_json: bool) -> None:
     """Let all counters continue from their present numbers. They stop after a restore, or the loss of their node."""
-    response: CountersConfirmed = call_api(file, "POST", "/counters/confirm", {"reason": reason})
+    response = call_api(file, endpoints.confirm_counters, ActionWithReason(reason=reason))
     print_with_next(
         response, as_json, lambda result: print_line(f"stopped counters that continue: {result['confirmed']}")
     )

@@ -1,14 +1,25 @@
 """The pages of drafts: their list, the editor of the configuration's text, and the plan of a draft."""
 
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from aiohttp import web
 
-from esb.admin.changes.config_versions import Approved
-from esb.admin.changes.plan_main import PlanErrors
+from esb.admin.changes.config_versions import approve_plan
+from esb.admin.endpoints.declarations import Handler
+from esb.admin.request_parsing import parse_integer
+from esb.admin.request_types import ApproveRequest
 from esb.admin.serializers import NodeList
-from esb.features.drafts.applying import AppliedDraft
-from esb.features.drafts.viewing import DraftDetails, DraftList, DraftPlan, DraftSummary
+from esb.features.drafts import editing, viewing
+from esb.features.drafts.applying import apply_draft
+from esb.features.drafts.requests import (
+    DraftApplyRequest,
+    DraftPlanRequest,
+    DraftRequest,
+    OpenRequest,
+    RevisionRequest,
+    SaveRequest,
+)
+from esb.features.drafts.viewing import plan_draft
 from esb.features.page.configuration import describe_refusal, read_plan_form, render_plan
 from esb.features.page.page_part import Page, PagePart
 from esb.features.page.page_request import ActionNotice, MenuEntry, PageRequest, Refused
@@ -28,16 +39,16 @@ async def _read_seen(page_request: PageRequest) -> dict[str, Any]:
 
 
 async def list_drafts(page_request: PageRequest) -> web.Response:
-    return page_request.render("drafts/list.html", **await page_request.get(DraftList, "/drafts"))
+    return page_request.render("drafts/list.html", **await page_request.get(viewing.list_drafts))
 
 
 async def open_file(page_request: PageRequest) -> web.Response:
-    draft = await page_request.post(DraftSummary, "/drafts/open", file=(await page_request.form()).get("file"))
+    draft = await page_request.post(editing.open_file, OpenRequest(file=(await page_request.form()).get("file")))
     return page_request.redirect(url(HOME, draft["draft"]))
 
 
 async def show_draft(page_request: PageRequest, **values: Any) -> web.Response:
-    draft = await page_request.get(DraftDetails, "/drafts/show", draft=page_request.request.match_info["id"])
+    draft = await page_request.get(viewing.show_draft, DraftRequest(draft=page_request.request.match_info["id"]))
     name = "drafts/request.html" if draft["template"] else "drafts/text.html"
     return page_request.render(name, draft=draft, here=url(HOME, draft["draft"]), **values)
 
@@ -47,12 +58,12 @@ async def save_text(page_request: PageRequest) -> web.Response:
     form = await page_request.form()
     seen = await _read_seen(page_request)
     try:
-        await page_request.post(DraftSummary, "/drafts/save", **seen, text=form.get("text"))
+        await page_request.post(editing.save_text, cast(SaveRequest, {**seen, "text": form.get("text")}))
     except Refused as error:
         return await _show_unsaved(page_request, form.get("text", ""), error)
     draft = seen["draft"]
     address = {"plan": url(HOME, draft, "plan"), "try": url("/ui/playground", draft=draft)}.get(form.get("next", ""))
-    if address and (await page_request.get(DraftDetails, "/drafts/show", draft=draft))["is_valid"]:
+    if address and (await page_request.get(viewing.show_draft, DraftRequest(draft=draft)))["is_valid"]:
         return page_request.redirect(address)
     return page_request.redirect(url(HOME, draft))
 
@@ -66,41 +77,43 @@ async def _show_unsaved(page_request: PageRequest, text: str, error: Refused) ->
         return page_request.render("drafts/unsaved.html", http_status=error.status, notice=notice, unsaved=text)
 
 
-async def _act(page_request: PageRequest, endpoint: str, done: str, address: str = "") -> web.Response:
+async def _act(
+    page_request: PageRequest, handler: Handler[RevisionRequest, object], done: str, address: str = ""
+) -> web.Response:
     """Posts the draft to an endpoint, and redirects with the notice `done` or with the refusal."""
     seen = await _read_seen(page_request)
     try:
-        await page_request.post(DraftSummary, endpoint, **seen, reason=(await page_request.form()).get("reason"))
+        reason = (await page_request.form()).get("reason")
+        await page_request.post(handler, cast(RevisionRequest, {**seen, "reason": reason}))
     except Refused as error:
         return page_request.redirect(url(HOME, seen["draft"]), describe_refusal("Not done", error))
     return page_request.redirect(address or url(HOME, seen["draft"]), ActionNotice("ok", done))
 
 
 async def merge(page_request: PageRequest) -> web.Response:
-    return await _act(page_request, "/drafts/merge", "The draft has both changes now.")
+    return await _act(page_request, editing.merge_disk, "The draft has both changes now.")
 
 
 async def discard(page_request: PageRequest) -> web.Response:
-    return await _act(page_request, "/drafts/discard", "The draft is discarded.", HOME)
+    return await _act(page_request, editing.discard_draft, "The draft is discarded.", HOME)
 
 
 async def show_plan(page_request: PageRequest) -> web.Response:
     draft = page_request.request.match_info["id"]
     moves = [item for item in page_request.request.query.getall("move", ()) if item]
-    plan: DraftPlan | PlanErrors = await page_request.get(
-        DraftPlan | PlanErrors,
-        "/drafts/plan",
-        draft=draft,
-        move=",".join(moves),
-        last=page_request.request.query.get("last"),
-    )
+    last = parse_integer(page_request.request.query.get("last"))
+    plan = await page_request.get(plan_draft, DraftPlanRequest(draft=draft, move=",".join(moves), last=last))
     if "errors" in plan:
         return page_request.redirect(
             url(HOME, draft), ActionNotice("failing", "There is no plan.", detail="\n".join(plan["errors"]))
         )
     if not plan["hash"]:
         return page_request.redirect(url(HOME, draft), ActionNotice("info", "The draft changes nothing that runs."))
-    nodes = [] if page_request.refusal("GET", "/nodes") else (await page_request.get(NodeList, "/nodes"))["nodes"]
+    nodes = (
+        []
+        if page_request.refusal("GET", "/nodes")
+        else (await page_request.call_path(NodeList, "GET", "/nodes"))["nodes"]
+    )
     config = {"approve": plan["approve"], "approvers": plan["approvers"], "reload": "plan"}
     return render_plan(
         page_request,
@@ -124,7 +137,8 @@ async def apply(page_request: PageRequest) -> web.Response:
     seen = await _read_seen(page_request)
     try:
         response = await page_request.post(
-            AppliedDraft, "/drafts/apply", **seen, **fields, probe="probe" in form, break_glass="break_glass" in form
+            apply_draft,
+            cast(DraftApplyRequest, {**seen, **fields, "probe": "probe" in form, "break_glass": "break_glass" in form}),
         )
     except Refused as error:
         return page_request.redirect(
@@ -142,7 +156,7 @@ async def sign(page_request: PageRequest) -> web.Response:
     form, moves, fields = await read_plan_form(page_request)
     try:
         response = await page_request.post(
-            Approved, "/approve", **fields, key=form.get("key", ""), wanted=form.get("wanted")
+            approve_plan, cast(ApproveRequest, {**fields, "key": form.get("key", ""), "wanted": form.get("wanted")})
         )
         notice = ActionNotice("ok", f"The plan is signed by {', '.join(response['signed'])}.")
     except Refused as error:

@@ -21,7 +21,7 @@ class RevisionRequest(DraftRequest, total=False):
 class OpenRequest(ActingUser, total=False):
     """A request to begin a draft of a file, by default of the main file."""
 
-    file: str
+    file: str | None
 
 
 class SaveRequest(RevisionRequest):

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Final, cast
 from uuid import uuid4
 
 import click
@@ -15,9 +15,27 @@ from esb.cli.output import CommandError, print_response, print_table
 from esb.cli.terminal import print_json, print_line, print_lines
 from esb.errors import counted
 lazy from esb.admin.access.refusal_journal import REQUEST_REFUSED
-lazy from esb.features.erasure.erasing import ErasureReceipt, Exported, Found, Place, SavedKeys
-lazy from esb.features.erasure.holding import Holds, Placed, Released
+lazy from esb.features.erasure.erasing import (
+    ErasureReceipt,
+    Found,
+    Place,
+    erase_subject,
+    export_subject,
+    find_subject,
+    save_keys,
+    search_subject,
+)
+lazy from esb.features.erasure.holding import Holds, list_holds, place_hold, release_hold
 lazy from esb.features.erasure.proof import Proof, Remainder
+lazy from esb.features.erasure.requests import (
+    EraseRequest,
+    ExportRequest,
+    HoldRequest,
+    KeysRequest,
+    ReleaseHoldRequest,
+    SearchRequest,
+    SubjectRequest,
+)
 
 MAX_ROUNDS: Final = 20
 """Searches in which each store follows the links of the others."""
@@ -42,7 +60,7 @@ def _find(file: Path | None, subject: str, also: Sequence[str] = ()) -> Found:
     """
     links = [f"origin:{uid}" for uid in also]
     for _ in range(MAX_ROUNDS):
-        found: Found = call_api(file, "POST", "/subject/find", {"subject": subject, "links": links})
+        found = call_api(file, find_subject, SubjectRequest(subject=subject, links=links))
         if len(found["stores"]) == 1 or set(found["links"]) <= set(links):
             return {**found, "links": sorted({*links, *found["links"]})}
         links = sorted({*links, *found["links"]})
@@ -133,8 +151,8 @@ def export(subject: str, unmask: str | None, file: Path | None) -> None:
 
     Messages that have other people's data too are only listed."""
     found = _find(file, subject)
-    request = {"subject": subject, "links": found["links"], "unmask": unmask}
-    exported: Exported = call_api(file, "POST", "/subject/export", request)
+    request = ExportRequest(subject=subject, links=found["links"], unmask=unmask)
+    exported = call_api(file, export_subject, request)
     print_json(exported)
     _print_unseen(exported["not_seen"])
     _require_all(found, exported)
@@ -166,7 +184,7 @@ def erase(
     if not yes:
         _confirm(found)
     request = {"subject": subject, "receipt": uuid4().hex[:12], "reason": reason, "accept": list(accept)}
-    erased: ErasureReceipt = call_api(file, "POST", "/subject/erase", {**request, "links": found["links"]})
+    erased = call_api(file, erase_subject, cast(EraseRequest, {**request, "links": found["links"]}))
     proof = _finish_search(file, request, erased)
     receipt: ErasureReceipt = {**erased, **proof}
     missing: list[str] = list(
@@ -193,7 +211,7 @@ def _finish_search(file: Path | None, request: Mapping[str, object], last: Proof
     """
     while not last["is_searched"]:
         print_line("the messages are erased. The search for what is left goes on", err=True)
-        response: Proof = call_api(file, "POST", "/subject/search", request)
+        response = call_api(file, search_subject, cast(SearchRequest, request))
         last = response
     return last
 
@@ -236,7 +254,7 @@ def _describe_remainder(place: Remainder) -> str:
 @json_option
 def keys(name: str, file: Path | None, as_json: bool) -> None:
     """Compute a business key for the messages that were stored before their route had it."""
-    response: SavedKeys = call_api(file, "POST", "/subject/keys", {"name": name})
+    response = call_api(file, save_keys, KeysRequest(name=name))
     count = counted(sum(response["saved"].values()), "message")
     print_response(response, as_json, lambda _: print_line(f"the keys of {count} are computed"))
     _print_unseen(response["not_seen"])
@@ -252,8 +270,8 @@ def keys(name: str, file: Path | None, as_json: bool) -> None:
 @table_options
 def hold(subject: str | None, route: str | None, name: str, reason: str, file: Path | None, as_json: bool) -> None:
     """Place a legal hold: no erasure, retention or space limit deletes these messages, nor those that come later."""
-    request = {"subject": subject, "route": route, "name": name, "reason": reason}
-    response: Placed = call_api(file, "POST", "/subject/hold", request)
+    request = HoldRequest(subject=subject, route=route, name=name, reason=reason)
+    response = call_api(file, place_hold, request)
     _print_unseen(response["not_seen"])
     _show_holds(response, as_json)
     if subject and not as_json and not any(item["messages"] for item in response["holds"] if item["name"] == name):
@@ -265,7 +283,7 @@ def hold(subject: str | None, route: str | None, name: str, reason: str, file: P
 @table_options
 def holds(file: Path | None, as_json: bool) -> None:
     """List the legal holds, and the erasures that are not complete. Exits with 1 when a store lacks a hold."""
-    response: Holds = call_api(file, "GET", "/subject/holds")
+    response = call_api(file, list_holds)
     _show_holds(response, as_json)
 
 
@@ -291,6 +309,6 @@ def _print_holds(response: Holds) -> None:
 @json_option
 def release(hold: str, reason: str, file: Path | None, as_json: bool) -> None:
     """End a legal hold. Retention and waiting erasures then delete its messages."""
-    response: Released = call_api(file, "POST", "/subject/release", {"name": hold, "reason": reason})
+    response = call_api(file, release_hold, ReleaseHoldRequest(name=hold, reason=reason))
     print_response(response, as_json, lambda result: print_line(f"released: {result['released']}"))
     _require_all(response)

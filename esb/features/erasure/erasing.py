@@ -228,7 +228,8 @@ async def export_subject(control: ControlBus, request: ExportRequest) -> Exporte
         raise BadRequest(
             f"the subject has {len(own)} messages in one store, but an export takes at most {MAX_EXPORTED}"
         )
-    unmasking = {"unmask": subject.removed_from(request["unmask"])} if "unmask" in request else {}
+    unmask = request.get("unmask")
+    unmasking = {} if unmask is None else {"unmask": subject.removed_from(unmask)}
     redactor = await control.redactor({**request, **unmasking}, f"subject by {subject.name}")  # type: ignore[typeddict-item]
     await _record(control, request, "export subject", subject, plan)
     exported = []

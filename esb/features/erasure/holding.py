@@ -129,14 +129,14 @@ async def place_hold(control: ControlBus, request: HoldRequest) -> Placed:
 
 async def _parse_hold(control: ControlBus, request: HoldRequest, action: OperatorAction) -> Hold:
     name = request["name"]
-    route = request.get("route", "")
+    route = request.get("route") or ""
     if not _NAME.fullmatch(name) or not action.why.strip() or bool(route) == ("subject" in request):
         raise BadRequest("a hold needs a name (letters, digits, . _ -), a reason, and either a subject or a route")
     hold = Hold(name=name, route=route, actor=action.actor, why=action.why, since=control.current_time)
     if route:
         await control.check_known("route", route)
         return hold
-    subject = await parse_subject(control, request["subject"])
+    subject = await parse_subject(control, request["subject"] or "")
     if subject.is_in(name):
         raise BadRequest("the name of a hold stays in the audit log, so it must not have the subject's value")
     return replace(hold, subject=subject, why=subject.removed_from(hold.why))

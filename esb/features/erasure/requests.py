@@ -30,7 +30,7 @@ class ExportRequest(SubjectRequest, total=False):
     `unmask` is the reason for showing hidden values, `key` a key of `[bus] unmask`.
     """
 
-    unmask: str
+    unmask: str | None
     key: str
 
 
@@ -64,8 +64,8 @@ class KeysRequest(Action):
 class HoldScope(TypedDict, total=False):
     """What a legal hold covers: a subject as `NAME=VALUE`, or a route."""
 
-    subject: str
-    route: str
+    subject: str | None
+    route: str | None
 
 
 class HoldRequest(ActionWithReason, HoldScope):

@@ -10,8 +10,9 @@ import click
 from esb.cli.client import call_api
 from esb.cli.options import config_option, unmask_option
 from esb.cli.terminal import print_line
-lazy from esb.admin.messages.message_trace import Trace
-lazy from esb.features.evidence.endpoints import EvidenceFile, EvidenceFiles
+lazy from esb.admin.messages.message_trace import trace_message
+lazy from esb.admin.request_types import TraceRequest
+lazy from esb.features.evidence.endpoints import EvidenceFile, EvidenceRequest, read_evidence
 
 
 @click.command(epilog="Example: esb evidence invoice=4711 proof")
@@ -24,7 +25,7 @@ def evidence(message: str, folder: Path, unmask: str | None, file: Path | None) 
 
     MESSAGE is an id or a business key. The files cover each message that `esb trace` shows for it.
     """
-    trace: Trace = call_api(file, "GET", "/trace/{id}", {"id": message})
+    trace = call_api(file, trace_message, TraceRequest(id=message))
     pieces: dict[str, EvidenceFile] = {}
     for journey in trace["journeys"]:
         pieces |= _read_pieces(file, journey["id"], unmask)
@@ -40,7 +41,7 @@ def evidence(message: str, folder: Path, unmask: str | None, file: Path | None) 
 
 
 def _read_pieces(file: Path | None, uid: str, unmask: str | None) -> dict[str, EvidenceFile]:
-    found: EvidenceFiles = call_api(file, "GET", "/evidence/{id}", {"id": uid, "unmask": unmask})
+    found = call_api(file, read_evidence, EvidenceRequest(id=uid, unmask=unmask))
     return {piece["id"]: piece for piece in found["files"]}
 
 

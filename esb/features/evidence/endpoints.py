@@ -17,7 +17,7 @@ class EvidenceRequest(ActingUser):
     """A request for the evidence of a message. `unmask` is the reason, and `key` a key of `[bus] unmask`."""
 
     id: str
-    unmask: NotRequired[str]
+    unmask: NotRequired[str | None]
     key: NotRequired[str]
 
 

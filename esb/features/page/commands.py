@@ -6,7 +6,8 @@ import os
 import time
 from contextlib import suppress
 from pathlib import Path
-from typing import TypedDict, cast
+from typing import TypedDict
+lazy import asyncio
 
 import click
 lazy from rich.console import Console
@@ -15,20 +16,22 @@ lazy from rich.live import Live
 from esb.admin.api.addresses import LINK_PATH, page_address
 from esb.admin.plain_values import to_plain
 from esb.cli.bus_config import find_bus
-from esb.cli.client import call_api, call_http
+from esb.cli.client import call_api, call_path, call_running
 from esb.cli.connection import BusConfig
 from esb.cli.local_time import current_zone
-from esb.cli.monitoring.status_problems import QUEUES
 from esb.cli.options import config_option, json_option
 from esb.cli.output import CommandError, print_response
 from esb.cli.terminal import current_user, print_line
 from esb.config.file_paths import LOCAL_ADMIN
 from esb.features.page.figures import Overview, build_overview, has_held
 from esb.features.page.rendering import read_static_files, render
-lazy from esb.admin.held.dead_letter_commands import HeldList
+lazy from esb.admin.held.dead_letter_commands import list_held
 lazy from esb.admin.monitoring.bus_status import BusStatus
-lazy from esb.admin.monitoring.status import Accounting
-lazy from esb.admin.monitoring.traffic import Traffic
+lazy from esb.admin.monitoring.status import check_accounting, read_status
+lazy from esb.admin.monitoring.traffic import read_traffic
+lazy from esb.admin.request_parsing import KINDS
+lazy from esb.admin.request_types import HeldListRequest
+lazy from esb.admin.serializers import GroupJson
 lazy from esb.config.model import Config
 lazy from esb.features.page.top_view import draw_overview
 
@@ -75,13 +78,11 @@ def top(every: float, once: bool, file: Path | None) -> None:
 
 
 def _read_overview(config: BusConfig) -> Overview:
-    status: BusStatus = call_api(config, "GET", "/status")
-    traffic: Traffic = call_api(config, "GET", "/traffic")
-    held = {
-        kind: cast("HeldList", call_api(config, "GET", "/held/{kind}", {"kind": kind, "limit": 1, "withhold": "1"}))[
-            "groups"
-        ]
-        for kind in QUEUES
+    status = call_api(config, read_status)
+    traffic = call_api(config, read_traffic)
+    held: dict[str, list[GroupJson]] = {
+        kind: call_api(config, list_held, HeldListRequest(kind=kind, limit=1, withhold="1"))["groups"]
+        for kind in KINDS
         if has_held(status, kind)
     }
     return build_overview(status, traffic, held, time.time())
@@ -89,11 +90,9 @@ def _read_overview(config: BusConfig) -> Overview:
 
 def render_status_file(file: Path | None, status: BusStatus) -> str:
     """Renders the overview for `esb status --html`, as one HTML document with its style sheet and without scripts."""
-    held = {kind: cast("HeldList", call_api(file, "GET", "/held/{kind}", {"kind": kind})) for kind in QUEUES}
-    recounted = to_plain(
-        {**status, "totals_balance": cast("Accounting", call_api(file, "GET", "/account"))["balanced"]}
-    )
-    traffic = cast("Traffic", call_api(file, "GET", "/traffic"))
+    held = {kind: call_api(file, list_held, HeldListRequest(kind=kind)) for kind in KINDS}
+    recounted = to_plain({**status, "totals_balance": call_api(file, check_accounting)["balanced"]})
+    traffic = call_api(file, read_traffic)
     now = time.time()
     overview = build_overview(recounted, traffic, {kind: found["groups"] for kind, found in held.items()}, now)
     style = read_static_files()["style.css"].decode()
@@ -106,7 +105,7 @@ def render_status_file(file: Path | None, status: BusStatus) -> str:
 def page(file: Path | None, as_json: bool) -> None:
     """Print a link that opens the web page of the running bus with all rights. It works once, within 15 minutes. Only
     the account that runs the bus, and root, get a link; other people sign in as users."""
-    response: PageLink = call_api(file, "POST", LINK_PATH, local=False, start_timeout=START_WAIT_S)
+    response: PageLink = call_path(file, "POST", LINK_PATH, local=False, start_timeout=START_WAIT_S)
     print_response(response, as_json, lambda result: print_line(result["link"]))
     print_line(_describe_link(response), err=True)
 
@@ -117,7 +116,7 @@ async def announce_page(config: Config) -> None:
         return
     log.info("web page at %s; for a link that signs you in: esb page", page_address(config))
     if os.isatty(2):
-        response: PageLink = await call_http(config, "POST", LINK_PATH, {"actor": current_user()})
+        response: PageLink = await asyncio.to_thread(call_running, config, "POST", LINK_PATH, {"actor": current_user()})
         print_line(f"open the web page: {response['link']}", err=True, colour="green")
         print_line(_describe_link(response), err=True)
 

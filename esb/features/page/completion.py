@@ -11,9 +11,10 @@ from typing import Final
 
 from aiohttp import web
 
-from esb.admin.messages.message_names import MessageNames
+from esb.admin.messages.message_names import list_names
 from esb.admin.messages.message_words import batch_ids
-from esb.admin.monitoring.status import Summary
+from esb.admin.monitoring.status import read_summary
+from esb.admin.request_types import NamesRequest
 from esb.features.page.formats import format_number
 from esb.features.page.help import list_error_codes
 from esb.features.page.page_part import View, list_menu_entries
@@ -67,7 +68,7 @@ async def _read_counts(page_request: PageRequest) -> dict[str, int]:
     open.
     """
     try:
-        summary = await asyncio.wait_for(page_request.get(Summary, "/summary"), COUNTS_TIMEOUT_S)
+        summary = await asyncio.wait_for(page_request.get(read_summary), COUNTS_TIMEOUT_S)
     except Refused, TimeoutError:
         return {}
     return {**{kind: len(names) for kind, names in summary["named"].items()}, "held": sum(summary["held"].values())}
@@ -95,5 +96,5 @@ async def _name_messages(page_request: PageRequest, html: str) -> str:
     names: dict[str, str] = {}
     with suppress(Refused):
         for ids in batch_ids(_UNNAMED.findall(html)):
-            names |= (await page_request.get(MessageNames, "/names", ids=ids))["names"]
+            names |= (await page_request.get(list_names, NamesRequest(ids=ids)))["names"]
     return _UNNAMED.sub(lambda found: escape(names.get(found[1], "")) or found[0], html) if names else html

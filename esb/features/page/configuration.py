@@ -6,15 +6,35 @@ from typing import Any, Final, cast
 
 from aiohttp import web
 
+from esb.admin.changes import plan_process
 from esb.admin.changes.applying import PlanOutdated
 from esb.admin.changes.config_plan import IMPACT_WORDS, PlanHashes, describe_warnings
-from esb.admin.changes.config_versions import Applied, AppliedFiles, Approved, History, RolledBack
-from esb.admin.changes.config_view import ConfigJson, ConfigText, RollbackChanges
+from esb.admin.changes.config_versions import (
+    Applied,
+    apply_plan,
+    approve_plan,
+    list_versions,
+    roll_back_config,
+)
+from esb.admin.changes.config_view import (
+    compare_earlier,
+    show_config,
+    show_config_text,
+)
 from esb.admin.changes.impact_words import MAX_SHOWN, describe_impact
 from esb.admin.changes.plan_main import PlanErrors
 from esb.admin.changes.plan_process import SignedPlan
-from esb.admin.monitoring.bus_status import BusStatus
-from esb.admin.request_parsing import BadRequest
+from esb.admin.monitoring.status import read_status
+from esb.admin.request_parsing import BadRequest, parse_integer
+from esb.admin.request_types import (
+    ApplyRequest,
+    ApproveRequest,
+    ConfigTextRequest,
+    EarlierRequest,
+    Limited,
+    PlanRequest,
+    RollbackRequest,
+)
 from esb.admin.serializers import NodeList
 from esb.features.page.formats import format_count
 from esb.features.page.overview import parse_paging, read_problems_of
@@ -29,10 +49,10 @@ SECTIONS_OF_PAGE: Final = 25
 async def show_running(page_request: PageRequest) -> web.Response:
     """Shows the running configuration and its history."""
     config, history, nodes, status = await asyncio.gather(
-        page_request.get(ConfigJson, "/config"),
-        page_request.get(History, "/history", limit=HISTORY_ROWS),
-        page_request.get(NodeList, "/nodes"),
-        page_request.get(BusStatus, "/status"),
+        page_request.get(show_config),
+        page_request.get(list_versions, Limited(limit=HISTORY_ROWS)),
+        page_request.call_path(NodeList, "GET", "/nodes"),
+        page_request.get(read_status),
     )
     problems = [item for item in await read_problems_of(page_request, "/ui/config") if item.component == "canary"]
     return page_request.render(
@@ -48,9 +68,11 @@ async def show_running(page_request: PageRequest) -> web.Response:
 async def show_text(page_request: PageRequest) -> web.Response:
     """Shows all values of the running configuration, filtered by section and divided into pages."""
     wanted = page_request.request.query.get("filter", "")
-    count = (await page_request.get(ConfigText, "/config/text", filter=wanted, limit=1))["sections"]
+    count = (await page_request.get(show_config_text, ConfigTextRequest(filter=wanted, limit=1)))["sections"]
     paging = parse_paging(page_request.request.query.get("sections", ""), count, SECTIONS_OF_PAGE)
-    text = await page_request.get(ConfigText, "/config/text", filter=wanted, offset=paging.start, limit=paging.size)
+    text = await page_request.get(
+        show_config_text, ConfigTextRequest(filter=wanted, offset=paging.start, limit=paging.size)
+    )
     return page_request.render("config_text.html", text=text, wanted=wanted, paging=paging)
 
 
@@ -61,15 +83,11 @@ def _move_words(moves: Iterable[str]) -> list[str]:
 async def show_plan(page_request: PageRequest) -> web.Response:
     """Shows what the configuration files on disk would change."""
     moves = [item for item in page_request.request.query.getall("move", ()) if item]
+    last = parse_integer(page_request.request.query.get("last"))
     plan, config, nodes = await asyncio.gather(
-        page_request.get(
-            SignedPlan | PlanHashes | PlanErrors,
-            "/plan",
-            move=",".join(moves),
-            last=page_request.request.query.get("last"),
-        ),
-        page_request.get(ConfigJson, "/config"),
-        page_request.get(NodeList, "/nodes"),
+        page_request.get(plan_process.show_plan, PlanRequest(move=",".join(moves), last=last)),
+        page_request.get(show_config),
+        page_request.call_path(NodeList, "GET", "/nodes"),
     )
     return render_plan(page_request, "config_plan.html", plan, moves, config=config, nodes=nodes["nodes"], draft=None)
 
@@ -127,7 +145,9 @@ async def apply(page_request: PageRequest) -> web.Response:
     break_glass = "break_glass" in form
     reason = fields["reason"]
     try:
-        response = await page_request.post(AppliedFiles, "/apply", **fields, probe=probe, break_glass=break_glass)
+        response = await page_request.post(
+            apply_plan, cast(ApplyRequest, {**fields, "probe": probe, "break_glass": break_glass})
+        )
     except Refused as error:
         return page_request.redirect(url("/ui/config/plan", move=moves), describe_refusal("Not applied", error))
     options = ["--probe" if probe else "", reason and ("--break-glass" if break_glass else "--why"), reason]
@@ -139,7 +159,7 @@ async def approve(page_request: PageRequest) -> web.Response:
     """Signs the plan that the posted form names, and goes back to it."""
     form, moves, fields = await read_plan_form(page_request)
     try:
-        response = await page_request.post(Approved, "/approve", **fields, key=form.get("key", ""))
+        response = await page_request.post(approve_plan, cast(ApproveRequest, {**fields, "key": form.get("key", "")}))
     except Refused as error:
         notice = describe_refusal("Not signed", error)
     else:
@@ -151,8 +171,8 @@ async def approve(page_request: PageRequest) -> web.Response:
 async def show_rollback(page_request: PageRequest) -> web.Response:
     """Shows what a rollback to an earlier configuration would change, with the form that confirms it."""
     earlier, nodes = await asyncio.gather(
-        page_request.get(RollbackChanges, "/config/earlier", table=page_request.request.match_info["table"]),
-        page_request.get(NodeList, "/nodes"),
+        page_request.get(compare_earlier, EarlierRequest(table=page_request.request.match_info["table"])),
+        page_request.call_path(NodeList, "GET", "/nodes"),
     )
     return page_request.render("config_rollback.html", earlier=earlier, nodes=nodes["nodes"])
 
@@ -165,7 +185,8 @@ async def roll_back(page_request: PageRequest) -> web.Response:
     restore = (await page_request.form_lists()).get("restore", [])
     try:
         response = await page_request.post(
-            RolledBack, "/rollback", table=config_hash, running=form.get("running"), reason=reason, restore=restore
+            roll_back_config,
+            RollbackRequest(table=config_hash, running=form.get("running"), reason=reason, restore=restore),
         )
     except Refused as error:
         address = url("/ui/config/rollback", config_hash) if error.code == PlanOutdated.code else "/ui/config"

@@ -6,11 +6,12 @@ from typing import Any, Final
 
 from aiohttp import web
 
-from esb.admin.monitoring.adapter_certificates import CertificateList, NamedCertificate
+from esb.admin.monitoring.adapter_certificates import NamedCertificate, list_certificates
 from esb.admin.monitoring.bus_status import BusStatus
 from esb.admin.monitoring.connections import ConnectionStatus, parts_of_row
 from esb.admin.request_parsing import check_name
-from esb.features.counters.acknowledgements import AwaitedJson, AwaitedList
+from esb.admin.request_types import ConnectionRequest
+from esb.features.counters.acknowledgements import AcksRequest, AwaitedJson, list_acknowledgements
 from esb.features.page.figures import State
 from esb.features.page.formats import format_moment
 from esb.features.page.overview import read_overview
@@ -75,13 +76,13 @@ def _list_with_parts(status: BusStatus) -> list[ConnectionStatus]:
 async def _read_acks(page_request: PageRequest, target: str) -> list[AwaitedJson]:
     if page_request.refusal("GET", "/acks"):
         return []
-    return (await page_request.get(AwaitedList, "/acks", target=target, limit=SHOWN_ACKS))["acks"]
+    return (await page_request.get(list_acknowledgements, AcksRequest(target=target, limit=SHOWN_ACKS)))["acks"]
 
 
 async def _read_certificates(page_request: PageRequest, connection: str) -> list[NamedCertificate]:
     if page_request.refusal("GET", "/certificates"):
         return []
-    return (await page_request.get(CertificateList, "/certificates", connection=connection))["certificates"]
+    return (await page_request.get(list_certificates, ConnectionRequest(connection=connection)))["certificates"]
 
 
 async def pause(page_request: PageRequest) -> web.Response:

@@ -77,7 +77,7 @@ async def decide(page_request: PageRequest) -> web.Response:
     form = await page_request.form()
     try:
         fields = _read_fields(page_request.request.match_info["kind"], form)
-        response = await page_request.post(_Decided, decision.path, **fields)
+        response = await page_request.call_path(_Decided, "POST", decision.path, **fields)
     except (BadRequest, Refused) as error:
         if isinstance(error, Refused) and error.status not in (400, 404):
             raise

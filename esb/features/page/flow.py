@@ -9,8 +9,9 @@ from typing import Any, Final
 import msgspec
 from aiohttp import web
 
-from esb.admin.changes.config_view import RouteConfig
-from esb.admin.monitoring.traffic import GraphJson
+from esb.admin.changes.config_view import show_route
+from esb.admin.monitoring.traffic import GraphJson, read_graph
+from esb.admin.request_types import Named
 from esb.config.tools.graph import RouteLinks
 from esb.config.tools.systems import SystemMap
 from esb.features.page import bus_map, ring_layout
@@ -32,7 +33,7 @@ async def show_flow(page_request: PageRequest) -> web.Response:
     """
     query = page_request.request.query
     overview = await read_overview(page_request)
-    graph = await page_request.get(GraphJson, "/graph")
+    graph = await page_request.get(read_graph)
     systems = msgspec.convert(graph["system_map"], SystemMap)
     wants_picture = query.get("view") == "systems" or not any(key in query for key in _DETAIL_KEYS)
     if wants_picture and systems.arrows:
@@ -89,7 +90,7 @@ async def _read_conditions(
     conditions = {}
     for route in with_unnamed.intersection(row.name for row in shown):
         with suppress(Refused):  # the cases keep their numbers
-            described = await page_request.get(RouteConfig, "/config/route", name=route)
+            described = await page_request.get(show_route, Named(name=route))
             for case in described["cases"]:
                 if _UNNAMED_CASE.fullmatch(case["name"]):
                     conditions[route, case["name"]] = " ".join(case["when"].split()) or "otherwise"

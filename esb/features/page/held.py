@@ -1,14 +1,23 @@
 """The list of held items, grouped by cause, and the forms that send or discard them."""
 
 from collections.abc import Sequence
-from typing import Any, Literal
+from typing import Any, Literal, cast
 
 from aiohttp import web
 from msgspec.structs import replace
 
 from esb.admin.api.merge_rules import gaps_of
-from esb.admin.held.dead_letter_commands import Discarded, HeldList, Released, Waived
+from esb.admin.held.dead_letter_commands import (
+    Discarded,
+    Released,
+    Waived,
+    discard_held,
+    list_held,
+    release_held,
+    waive_rule,
+)
 from esb.admin.request_parsing import BadRequest
+from esb.admin.request_types import DiscardRequest, HeldListRequest, ReleaseRequest, WaiveRequest
 from esb.admin.serializers import GroupJson, WithLater
 from esb.admin.store.message_queries import QUEUE_OF_STATE
 from esb.features.page.formats import format_count
@@ -23,9 +32,11 @@ from esb.features.page.rendering import url
 async def show_held(page_request: PageRequest) -> web.Response:
     """Shows the selected held items, grouped by cause and one by one, with their actions."""
     selection = await read_selection(page_request)
-    found = await page_request.get(HeldList, "/held/{kind}", **selection.parameters, limit=MAX_SHOWN, answers="1")
+    found = await page_request.get(
+        list_held, cast(HeldListRequest, {**selection.parameters, "limit": MAX_SHOWN, "answers": "1"})
+    )
     is_filtered = bool(selection.fields) or selection.kind != "held"
-    everything = await page_request.get(HeldList, "/held/{kind}", kind="held", limit=1) if is_filtered else found
+    everything = await page_request.get(list_held, HeldListRequest(kind="held", limit=1)) if is_filtered else found
     groups = sorted(found["groups"], key=lambda group: -group["count"])
     items = sorted([*found["deliveries"], *found["messages"]], key=lambda item: item["accepted"])[:MAX_SHOWN]
     page_request.routes = selection.list_routes(item["route"] for item in (*groups, *items))
@@ -73,7 +84,9 @@ async def release_selection(page_request: PageRequest, selection: HeldSelection)
     choice = form.get("choice") or None
     fields = {**_change(selection), "choice": choice, "writes": writes, "keep_newer": not form.get("overwrite")}
     fields["configuration"] = form.get("configuration")
-    found = await page_request.post(Released, "/held/{kind}/release", **fields, reason=form.get("reason", "").strip())
+    found = await page_request.post(
+        release_held, cast(ReleaseRequest, {**fields, "reason": form.get("reason", "").strip()})
+    )
     command = selection.command("release") + (f" --{choice}" if choice else "")
     undecided = [item["id"] for item in found.get("undecided", ())]
     return _report_release(page_request, selection, found, undecided, command)
@@ -83,7 +96,7 @@ async def discard(page_request: PageRequest) -> web.Response:
     """Discards the items that the posted form selects, and goes back to the list."""
     selection = await read_selection(page_request)
     reason = (await page_request.form()).get("reason", "").strip()
-    found = await page_request.post(Discarded, "/held/{kind}/discard", **_change(selection), reason=reason)
+    found = await page_request.post(discard_held, cast(DiscardRequest, {**_change(selection), "reason": reason}))
     done = ActionNotice("ok", f"{format_count(found['discarded'], 'item')} discarded.")
     notice = done if found["discarded"] else _describe_none("discarded", found)
     return page_request.redirect("/ui/held", _with_gaps(notice, found))
@@ -104,12 +117,16 @@ async def send_selection_anyway(page_request: PageRequest, selection: HeldSelect
         return await release_selection(page_request, selection)
     fields = {name: value for name, value in _change(selection).items() if name != "kind"}
     found = await page_request.post(
-        Waived,
-        "/waive",
-        **fields,
-        rule=form["rule"],
-        keep_newer=not form.get("overwrite"),
-        reason=form.get("reason", "").strip(),
+        waive_rule,
+        cast(
+            WaiveRequest,
+            {
+                **fields,
+                "rule": form["rule"],
+                "keep_newer": not form.get("overwrite"),
+                "reason": form.get("reason", "").strip(),
+            },
+        ),
     )
     return _report_release(page_request, selection, found)
 

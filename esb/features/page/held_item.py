@@ -2,18 +2,21 @@
 
 import base64
 from collections.abc import Mapping, Sequence
+from typing import cast
 
 from aiohttp import web
 from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.held.body_editing import MAX_EDITED_BYTES, decode_body, fingerprint, release_body
-from esb.admin.held.dead_letter_commands import Edited, HeldPage
+from esb.admin.held.dead_letter_commands import Edited, edit_held, fix_held, show_held
 from esb.admin.held.dead_letter_details import HeldDetails
 from esb.admin.held.row_editing import BadRow, find_bad_row
 from esb.admin.held.wrong_values import WrongValue, find_wrong_value
-from esb.admin.request_parsing import BadRequest
+from esb.admin.request_parsing import BadRequest, parse_kind
+from esb.admin.request_types import EditRequest, FixRequest, HeldDetailsRequest
 from esb.admin.serializers import BodyJson, WithSeen, body_bytes
+from esb.admin.store.message_queries import HeldKind
 from esb.features.page.held import release_selection, send_selection_anyway
 from esb.features.page.held_offers import offer_items
 from esb.features.page.held_selection import parse_held
@@ -57,7 +60,7 @@ async def fix(page_request: PageRequest) -> web.Response:
     typed = Editor(await _read_typed_text(page_request, form["text"]), form.get("base", ""))
     try:
         found = await page_request.post(
-            Edited, "/held/{kind}/fix", kind=kind, id=name, text=typed.text, base=typed.base, reason=form.get("reason")
+            fix_held, FixRequest(kind=kind, id=name, text=typed.text, base=typed.base, reason=form.get("reason", ""))
         )
     except Refused as error:
         return await _render(page_request, refusal=error, typed=typed)
@@ -78,7 +81,7 @@ async def download(page_request: PageRequest) -> web.Response:
     form = await page_request.form()
     kind, name = _item_of(page_request)
     found = await page_request.get(
-        HeldPage, "/held/{kind}/show", kind=kind, ids=[name], body="1", unmask=form.get("reason"), key=form.get("key")
+        show_held, HeldDetailsRequest(kind=kind, ids=[name], body="1", unmask=form.get("reason"), key=form.get("key"))
     )
     body = release_body(found["letters"][0]) if found["letters"] else None
     if body is None:
@@ -98,7 +101,7 @@ async def upload(page_request: PageRequest) -> web.Response:
         raise BadRequest("choose the corrected file")
     body = base64.b64encode(file.content).decode()
     found = await page_request.post(
-        Edited, "/held/{kind}/edit", kind=kind, id=name, body=body, seen=form.get("seen"), reason=form.get("reason")
+        edit_held, EditRequest(kind=kind, id=name, body=body, seen=form.get("seen"), reason=form.get("reason", ""))
     )
     return _report_edit(page_request, found)
 
@@ -151,8 +154,8 @@ def _locate_error(letter: HeldDetails, text: str, error: Mapping[str, object]) -
     return found or (find_wrong_value(text, paths[0], "") if len(paths) == 1 else None)
 
 
-def _item_of(page_request: PageRequest) -> tuple[str, str]:
-    return page_request.request.match_info["kind"], page_request.request.match_info["id"]
+def _item_of(page_request: PageRequest) -> tuple[HeldKind, str]:
+    return parse_kind(page_request.request.match_info), page_request.request.match_info["id"]
 
 
 async def _render(
@@ -194,15 +197,17 @@ async def _read_letter(
     if it is not held, and the mark of that moment.
     """
     kind, name = _item_of(page_request)
-    shown = await page_request.get(HeldPage, "/held/{kind}/show", kind=kind, ids=[name])
+    shown = await page_request.get(show_held, HeldDetailsRequest(kind=kind, ids=[name]))
     letters = shown["letters"]
     body = release_body(letters[0]) if letters else None
     if body is not None and (unmasking or body.get("cut")):
         whole = "1" if body["size"] <= MAX_EDITED_BYTES else None
         ids = [letters[0]["id"]]
-        letters = (await page_request.get(HeldPage, "/held/{kind}/show", kind=kind, ids=ids, body=whole, **unmasking))[
-            "letters"
-        ]
+        letters = (
+            await page_request.get(
+                show_held, cast(HeldDetailsRequest, {"kind": kind, "ids": ids, "body": whole, **unmasking})
+            )
+        )["letters"]
     return letters[0] if letters else None, shown
 
 

@@ -1,13 +1,14 @@
 """The actions that a page offers for some held items. `esb.admin.held.actions` decides which can work."""
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, cast
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.held.actions import OVERWRITING_HOLDS, HeldAction, list_actions
-from esb.admin.held.dead_letter_commands import HeldList, HeldRow
+from esb.admin.held.dead_letter_commands import HeldRow, list_held
+from esb.admin.request_types import HeldListRequest
 from esb.admin.serializers import GroupJson, HeldItemJson, WithSeen
 from esb.features.page.held_selection import HeldSelection
 from esb.features.page.page_part import Correction, list_parts
@@ -114,7 +115,9 @@ async def needs_consent(page_request: PageRequest, selection: HeldSelection, *, 
 
     A newer value at the target is guarded in any case.
     """
-    found = await page_request.get(HeldList, "/held/{kind}", **selection.parameters, limit=MAX_SHOWN, answers="1")
+    found = await page_request.get(
+        list_held, cast(HeldListRequest, {**selection.parameters, "limit": MAX_SHOWN, "answers": "1"})
+    )
     members: list[GroupJson | HeldRow] = [*found["groups"], *found["deliveries"], *found["messages"]]
     doubted = [item for item in members if item.get("hold") == "doubted" and item["target"]]
     if any(as_stored or item.get("edited") for item in doubted):
@@ -127,6 +130,6 @@ async def offer_messages(page_request: PageRequest, ids: Sequence[str]) -> list[
     """Returns the held items of these messages grouped by cause, each group with its action buttons."""
     if not ids:
         return []
-    found = await page_request.get(HeldList, "/held/{kind}", kind="held", ids=list(ids[:MAX_SHOWN]), answers="1")
+    found = await page_request.get(list_held, HeldListRequest(kind="held", ids=list(ids[:MAX_SHOWN]), answers="1"))
     causes = group_by([*found["messages"], *found["deliveries"]], lambda item: (item["group"], item.get("hold")))
     return [(items, await offer_items(page_request, "held", items, found)) for items in causes.values()]

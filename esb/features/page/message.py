@@ -7,7 +7,8 @@ from typing import Final, cast
 from aiohttp import web
 
 from esb.admin.held.failing_step import UNSAFE_CLASSES
-from esb.admin.messages.message_trace import MessageExplanation, Trace, TracedMessage
+from esb.admin.messages import message_view
+from esb.admin.messages.message_trace import TracedMessage, explain_message, trace_message
 from esb.admin.messages.message_view import MessageDetails, MessageWithBody
 from esb.admin.messages.message_words import (
     format_case,
@@ -17,9 +18,10 @@ from esb.admin.messages.message_words import (
     single_hit,
 )
 from esb.admin.messages.next_steps import class_of_code
-from esb.admin.messages.search import SEARCH_STATES, SearchResult
-from esb.admin.messages.step_view import MAX_BODY_CHARS
-from esb.admin.monitoring.bus_status import BusStatus
+from esb.admin.messages.search import SEARCH_STATES, search_messages
+from esb.admin.messages.step_view import MAX_BODY_CHARS, MessageExplanation
+from esb.admin.monitoring.status import read_status
+from esb.admin.request_types import ExplainRequest, MessageRequest, SearchRequest, TraceRequest
 from esb.admin.store.message_queries import QUEUE_OF_STATE
 from esb.features.page.held_offers import offer_messages
 from esb.features.page.page_part import list_parts, read_held_notices
@@ -51,7 +53,7 @@ async def show_search(page_request: PageRequest) -> web.Response:
     problem = {}
     status = 200
     try:
-        result = await page_request.get(SearchResult, "/search", **criteria, before=before)
+        result = await page_request.get(search_messages, cast(SearchRequest, {**criteria, "before": before}))
     except Refused as error:
         if error.status not in (400, 403, 404):
             raise
@@ -61,7 +63,7 @@ async def show_search(page_request: PageRequest) -> web.Response:
         uid = single_hit(result)
         if uid is not None:
             return page_request.redirect(url("/ui/messages", uid))
-    known = await page_request.get(BusStatus, "/status")
+    known = await page_request.get(read_status)
     return page_request.render(
         "search.html",
         http_status=status,
@@ -110,8 +112,12 @@ async def show_unmasked(page_request: PageRequest) -> web.Response:
 async def _render(page_request: PageRequest, unmask: Mapping[str, str | None]) -> web.Response:
     name = page_request.request.match_info["id"]
     try:
-        message = await page_request.get(
-            MessageWithBody, "/messages/{id}", id=name, body="1", cut=MAX_BODY_CHARS, **unmask
+        message = cast(
+            MessageWithBody,
+            await page_request.get(
+                message_view.show_message,
+                cast(MessageRequest, {"id": name, "body": "1", "cut": MAX_BODY_CHARS, **unmask}),
+            ),
         )
     except Refused as error:
         if error.status != 404:
@@ -120,7 +126,7 @@ async def _render(page_request: PageRequest, unmask: Mapping[str, str | None]) -
     if message["id"] != name:
         return page_request.redirect(url("/ui/messages", message["id"]))
     page_request.routes = [message["route"]]
-    journeys = (await page_request.get(Trace, "/trace/{id}", id=name))["journeys"]
+    journeys = (await page_request.get(trace_message, TraceRequest(id=name)))["journeys"]
     explained, why_not, may_rerun = await _explain(page_request, message, unmask)
     states = [message["state"], *(item["state"] for item in message["deliveries"])]
     bodies = [message.get("body"), *(item["sent"]["body"] for item in message["deliveries"] if item["sent"])]
@@ -183,7 +189,9 @@ async def _explain(
             return None, reason, True
     try:
         return (
-            await page_request.get(MessageExplanation, "/explain/{id}", id=message["id"], steps="1", **unmask),
+            await page_request.get(
+                explain_message, cast(ExplainRequest, {"id": message["id"], "steps": "1", **unmask})
+            ),
             "",
             False,
         )

@@ -10,11 +10,13 @@ from aiohttp import web
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.admin.held.dead_letter_commands import HeldList
+from esb.admin.held.dead_letter_commands import list_held
 from esb.admin.monitoring.bus_status import BusStatus
 from esb.admin.monitoring.incidents import SEVERITIES
-from esb.admin.monitoring.traffic import Traffic
+from esb.admin.monitoring.status import read_status
+from esb.admin.monitoring.traffic import read_traffic
 from esb.admin.request_parsing import KINDS
+from esb.admin.request_types import HeldListRequest
 from esb.admin.serializers import GroupJson, NamedTime
 from esb.features.page.answers import with_answers
 from esb.features.page.figures import FigureRow, Overview, build_overview, filter_rows, has_held
@@ -68,11 +70,9 @@ def parse_paging(text: str, count: int, size: int) -> Paging:
 
 async def read_overview(page_request: PageRequest) -> Overview:
     """The problems and figures of the whole bus. Raises Refused."""
-    status, traffic = await asyncio.gather(
-        page_request.get(BusStatus, "/status"), page_request.get(Traffic, "/traffic")
-    )
+    status, traffic = await asyncio.gather(page_request.get(read_status), page_request.get(read_traffic))
     held: dict[str, list[GroupJson]] = {
-        kind: (await page_request.get(HeldList, "/held/{kind}", kind=kind, limit=1))["groups"]
+        kind: (await page_request.get(list_held, HeldListRequest(kind=kind, limit=1)))["groups"]
         for kind in KINDS
         if has_held(status, kind)
     }
@@ -81,12 +81,12 @@ async def read_overview(page_request: PageRequest) -> Overview:
 
 async def read_problems_of(page_request: PageRequest, address: str) -> list[PageProblem]:
     """The problems that link to the page with this address, which must not be a page of held items. Raises Refused."""
-    status: BusStatus = {**await page_request.get(BusStatus, "/status"), "held": []}
+    status: BusStatus = {**await page_request.get(read_status), "held": []}
 
     def select(failing: Sequence[NamedTime]) -> list[PageProblem]:
         return [item for item in list_problems(status, failing, {}) if item.page[1] == address]
 
-    return select((await page_request.get(Traffic, "/traffic"))["failing"]) if select(()) else []
+    return select((await page_request.get(read_traffic))["failing"]) if select(()) else []
 
 
 async def redirect_to_overview(page_request: PageRequest) -> web.Response:

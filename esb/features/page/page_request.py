@@ -2,7 +2,6 @@
 
 import secrets
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
-from types import UnionType
 from typing import Any, Final, Literal, cast
 
 from aiohttp import web
@@ -15,7 +14,7 @@ from esb.admin.access.sign_in import LOGIN_MARK
 from esb.admin.api.http_api import Site
 from esb.admin.api.problem_responses import error_response
 from esb.admin.endpoints import find_endpoint
-from esb.admin.endpoints.declarations import NO_PREVIEW
+from esb.admin.endpoints.declarations import DECLARATIONS, NO_PREVIEW, Handler
 from esb.admin.messages.message_words import describe_later
 from esb.errors import EsbError
 from esb.features.page.kept_forms import KeptForm
@@ -85,26 +84,28 @@ class PageRequest:
         self._later = 0
         """The held items that the actions of this request have left alone, because their form did not show them."""
 
-    async def get[T: Mapping[str, object]](self, kind: type[T] | UnionType, path: str, /, **parameters: object) -> T:
-        """Calls a GET endpoint as this user, and returns its response. Parameters that are None or empty are left out.
-        Raises Refused.
-        """
-        return cast(
-            T, await self._call("GET", path, {name: value for name, value in parameters.items() if value != ""})
-        )
+    async def get[Request: Mapping[str, object], Response](
+        self, handler: Handler[Request, Response], request: Request | None = None
+    ) -> Response:
+        """Calls a GET endpoint as this user. Parameters that are None or empty are left out. Raises Refused."""
+        response: Response = await self._call("GET", DECLARATIONS[handler].path, request or {})
+        return response
 
-    async def post[T: Mapping[str, object]](self, kind: type[T] | UnionType, path: str, /, **parameters: object) -> T:
-        """Calls a POST endpoint as this user, and returns its response. Parameters that are None are left out. Raises
-        Refused.
-        """
-        response = await self._call("POST", path, parameters)
-        self.has_acted = True
-        self._later += response.get("later", 0)
-        return cast(T, response)
+    async def post[Request: Mapping[str, object], Response](
+        self, handler: Handler[Request, Response], request: Request
+    ) -> Response:
+        """Calls a POST endpoint as this user. Parameters that are None are left out. Raises Refused."""
+        response: Response = await self._call("POST", DECLARATIONS[handler].path, request)
+        return response
+
+    async def call_path[T](self, kind: type[T], method: str, path: str, /, **parameters: object) -> T:
+        """Calls an endpoint of a feature that the caller may not import. `kind` is the type of its response."""
+        return cast(T, await self._call(method, path, parameters))
 
     async def _call(self, method: str, path: str, parameters: Mapping[str, Any]) -> Any:
         endpoint = find_endpoint(method, path)
-        given = {name: value for name, value in parameters.items() if value is not None}
+        left_out = (None, "") if method == "GET" else (None,)
+        given = {name: value for name, value in parameters.items() if value not in left_out}
         if unknown := given.keys() - {item.name for item in endpoint.parameters}:
             raise TypeError(f"{method} {path} has no parameter {', '.join(sorted(unknown))}")
         try:
@@ -116,6 +117,9 @@ class PageRequest:
             self.request[PAGE_REFUSAL] = response["title"]
         if status >= 400:
             raise Refused(status, response)
+        if method == "POST":
+            self.has_acted = True
+            self._later += response.get("later", 0)
         return response
 
     def refusal(self, method: str, path: str) -> str:

@@ -10,13 +10,24 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from esb.admin.api.merge_rules import gaps_of
-from esb.admin.changes.config_view import RouteConfig, TargetConfig
-from esb.admin.messages.search import SearchResult
-from esb.admin.monitoring.part_activity import Activity
-from esb.admin.operation.pauses import Paused, Resumed
-from esb.admin.operation.sources import SourceRun
-from esb.admin.operation.targets import Probed
+from esb.admin.changes import config_view
+from esb.admin.changes.config_view import RouteConfig, TargetConfig, show_target
+from esb.admin.messages.search import search_messages
+from esb.admin.monitoring.part_activity import show_activity
+from esb.admin.operation import pauses
+from esb.admin.operation.pauses import Resumed
+from esb.admin.operation.sources import run_source
+from esb.admin.operation.targets import probe_target
 from esb.admin.request_parsing import BadRequest, check_name
+from esb.admin.request_types import (
+    ActivityRequest,
+    Named,
+    PauseRequest,
+    ResumeRequest,
+    RunSourceRequest,
+    SearchRequest,
+    TargetRequest,
+)
 from esb.admin.typed_times import place_in_zone
 from esb.errors import EsbError
 from esb.features.page.answers import with_answers
@@ -36,7 +47,7 @@ async def show_route(page_request: PageRequest, **more: Any) -> web.Response:
     page_request.routes = [name]
     values, recent, facts = await asyncio.gather(
         read_part(page_request, "route"),
-        page_request.get(SearchResult, "/search", route=name, limit=RECENT_MESSAGES),
+        page_request.get(search_messages, SearchRequest(route=name, limit=RECENT_MESSAGES)),
         _read_facts(page_request, name),
     )
     return page_request.render("route.html", messages=recent["found"], facts=facts, **values, **more)
@@ -60,7 +71,7 @@ async def run_now(page_request: PageRequest) -> web.Response:
     name = page_request.request.match_info["name"]
     source = (await page_request.form()).get("source") or name
     try:
-        response = await page_request.post(SourceRun, "/sources/run", name=source, id=uuid4().hex)
+        response = await page_request.post(run_source, RunSourceRequest(name=source, id=uuid4().hex))
     except Refused as error:
         if error.status != 400:
             raise
@@ -74,7 +85,7 @@ def part_url(scope: Scope, name: str) -> str:
     return "/ui/connections" if scope == "connection" else url(f"/ui/{scope}s", name)
 
 
-async def read_part(page_request: PageRequest, scope: Scope) -> dict[str, Any]:
+async def read_part(page_request: PageRequest, scope: Literal["route", "target"]) -> dict[str, Any]:
     """Reads the values for the page of a route or a target. `spec` is None for a target that does not run. Raises
     UnknownName and Refused.
     """
@@ -83,7 +94,7 @@ async def read_part(page_request: PageRequest, scope: Scope) -> dict[str, Any]:
     rows = {row.name: row for row in (overview.routes if scope == "route" else overview.targets)}
     row = rows[check_name(scope, name, rows)]
     activity, spec = await asyncio.gather(
-        page_request.get(Activity, "/activity/{scope}", scope=scope, name=name), _read_spec(page_request, scope, name)
+        page_request.get(show_activity, ActivityRequest(scope=scope, name=name)), _read_spec(page_request, scope, name)
     )
     problems = [
         item
@@ -106,8 +117,8 @@ async def read_part(page_request: PageRequest, scope: Scope) -> dict[str, Any]:
 async def _read_spec(page_request: PageRequest, scope: Scope, name: str) -> RouteConfig | TargetConfig | None:
     try:
         if scope == "route":
-            return await page_request.get(RouteConfig, "/config/route", name=name)
-        return await page_request.get(TargetConfig, "/config/target", name=name)
+            return await page_request.get(config_view.show_route, Named(name=name))
+        return await page_request.get(show_target, Named(name=name))
     except Refused as error:
         if error.status == 404:
             return None
@@ -144,7 +155,7 @@ async def pause_part(
     try:
         until = parse_until(form.get("until", ""), zone, page_request.site.now())
         end = None if until is None else until.isoformat(timespec="seconds")
-        response = await page_request.post(Paused, "/pause", scope=scope, name=name, reason=reason, until=end)
+        response = await page_request.post(pauses.pause, PauseRequest(scope=scope, name=name, reason=reason, until=end))
     except (EsbError, Refused) as error:
         if isinstance(error, Refused) and error.status != 400:
             raise
@@ -159,7 +170,7 @@ async def pause_part(
 async def resume_part(page_request: PageRequest, scope: Scope) -> web.Response:
     """Resumes a route, target or connection, and goes back to its page."""
     name = page_request.request.match_info["name"]
-    response = await page_request.post(Resumed, "/resume", scope=scope, name=name)
+    response = await page_request.post(pauses.resume, ResumeRequest(scope=scope, name=name))
     remark = response["resumed"].removeprefix(f"{scope} {name}")
     notice = done(response, f"{scope.title()} {name} is resumed{remark}.", command("resume", scope, name))
     return page_request.redirect(part_url(scope, name), with_dead_letters(notice, response))
@@ -179,7 +190,7 @@ async def probe_part(page_request: PageRequest, scope: Scope) -> web.Response:
     """Tests a target or a connection, and goes back to its page."""
     name = page_request.request.match_info["name"]
     subject = f"connection.{name}" if scope == "connection" else name
-    response = await page_request.post(Probed, "/probe", target=subject)
+    response = await page_request.post(probe_target, TargetRequest(target=subject))
     line = command("probe", subject)
     if response["ok"] is None:
         notice = ActionNotice("info", f"{scope.title()} {name} cannot be probed.", line, response["said"])

@@ -8,7 +8,7 @@ from aiohttp import web
 
 from esb.admin.messages.message_words import format_outcome
 from esb.admin.messages.playground import MAX_PASTED_BYTES, PastedExplanation
-from esb.admin.monitoring.bus_status import BusStatus
+from esb.admin.monitoring.status import read_status
 from esb.features.page.page_request import ActionNotice, PageRequest, Refused
 from esb.features.page.rendering import command
 from esb.features.page.states import name_outcome
@@ -37,8 +37,9 @@ async def try_message(page_request: PageRequest) -> web.Response:
     try:
         encoded = base64.b64encode(body).decode()
         draft = page_request.request.query.get("draft")
-        result = await page_request.post(
+        result = await page_request.call_path(
             PastedExplanation,
+            "POST",
             "/drafts/playground" if draft else "/playground",
             draft=draft or None,
             route=form.get("route", ""),
@@ -66,15 +67,11 @@ def _read_message(page_request: PageRequest, form: Mapping[str, str]) -> tuple[b
 
 async def _render(page_request: PageRequest, form: Mapping[str, str], **values: Any) -> web.Response:
     draft = (
-        await page_request.get(DraftRoutes, "/drafts/show", draft=id)
+        await page_request.call_path(DraftRoutes, "GET", "/drafts/show", draft=id)
         if (id := page_request.request.query.get("draft"))
         else None
     )
-    routes = (
-        draft["routes"]
-        if draft
-        else [item["name"] for item in (await page_request.get(BusStatus, "/status"))["routes"]]
-    )
+    routes = draft["routes"] if draft else [item["name"] for item in (await page_request.get(read_status))["routes"]]
     routes = [name for name in routes if draft or page_request.principal.may("operator", "edit", name)] or routes
     typed = {name: form.get(name, "") for name in ("route", "body", "name", "headers")}
     values.setdefault("result", None)

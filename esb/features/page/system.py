@@ -2,15 +2,17 @@
 
 import asyncio
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, cast
 
 from aiohttp import web
 
-from esb.admin.changes.config_versions import History
-from esb.admin.monitoring.journal import ActionJson, Journal
-from esb.admin.monitoring.recent_log import MAX_LINES, LogLines
-from esb.admin.monitoring.system_view import SystemJson
-from esb.admin.serializers import CounterList, NodeList, format_time
+from esb.admin.changes.config_versions import list_versions
+from esb.admin.monitoring import system_view
+from esb.admin.monitoring.journal import ActionJson, list_actions
+from esb.admin.monitoring.recent_log import MAX_LINES, list_log_lines
+from esb.admin.request_types import JournalRequest, Limited, LogRequest
+from esb.admin.serializers import NodeList, format_time
+from esb.features.counters.endpoints import list_counters
 from esb.features.page.formats import to_seconds
 from esb.features.page.overview import read_problems_of
 from esb.features.page.page_request import PageRequest
@@ -64,7 +66,7 @@ async def show_audit(page_request: PageRequest) -> web.Response:
     filters = {**typed, **{name: with_offset(typed[name], zone) for name in ("since", "until")}}
     before = query.get("before", "")
     found = await page_request.get(
-        Journal, "/actions", **{**filters, "until": before or filters["until"]}, limit=PAGE_ROWS + 1
+        list_actions, cast(JournalRequest, {**filters, "until": before or filters["until"], "limit": PAGE_ROWS + 1})
     )
     actions = found["actions"][:PAGE_ROWS]
     rest = found["actions"][PAGE_ROWS:]
@@ -84,10 +86,10 @@ async def show_audit(page_request: PageRequest) -> web.Response:
 async def show_system(page_request: PageRequest) -> web.Response:
     """Shows the nodes, stores, counters and plugins of the bus."""
     system, nodes, config, counters = await asyncio.gather(
-        page_request.get(SystemJson, "/system"),
-        page_request.get(NodeList, "/nodes"),
-        page_request.get(History, "/history", limit=1),
-        page_request.get(CounterList, "/counters"),
+        page_request.get(system_view.show_system),
+        page_request.call_path(NodeList, "GET", "/nodes"),
+        page_request.get(list_versions, Limited(limit=1)),
+        page_request.get(list_counters),
     )
     plugins = system["plugins"]
     return page_request.render(
@@ -107,6 +109,6 @@ async def show_log(page_request: PageRequest) -> web.Response:
     """Shows the recent lines of the log, filtered by level and text."""
     level = page_request.request.query.get("level", "")
     text = page_request.request.query.get("q", "").strip()
-    found = await page_request.get(LogLines, "/log", level=level, limit=MAX_LINES)
+    found = await page_request.get(list_log_lines, cast(LogRequest, {"level": level, "limit": MAX_LINES}))
     lines = [item for item in found["log"] if text.casefold() in f"{item['logger']} {item['text']}".casefold()]
     return page_request.render("log.html", found=found, lines=lines, level=level, text=text)

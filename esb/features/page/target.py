@@ -9,11 +9,12 @@ from aiohttp import web
 from msgspec import Struct
 
 from esb.admin.access.route_scope import ALL_ROUTES
-from esb.admin.messages.backlog import WaitingList
+from esb.admin.messages.message_view import list_waiting
 from esb.admin.messages.message_words import describe_halt, describe_left
 from esb.admin.monitoring.backlog_forecast import forecast_end
 from esb.admin.monitoring.part_status import TargetStatus
-from esb.admin.operation.targets import Retried
+from esb.admin.operation import targets
+from esb.admin.request_types import TargetAction, WaitingRequest
 from esb.features.page.formats import format_count, format_duration
 from esb.features.page.page_part import list_parts
 from esb.features.page.page_request import ActionNotice, PageRequest
@@ -78,7 +79,7 @@ def estimate_end(target: TargetStatus) -> tuple[str, str]:
 async def show_target(page_request: PageRequest, **more: Any) -> web.Response:
     name = page_request.request.match_info["name"]
     values, waiting = await asyncio.gather(
-        read_part(page_request, "target"), page_request.get(WaitingList, "/waiting", target=name, limit=SHOWN_ROWS)
+        read_part(page_request, "target"), page_request.get(list_waiting, WaitingRequest(target=name, limit=SHOWN_ROWS))
     )
     part = values["part"]
     activity = values["activity"]
@@ -107,7 +108,7 @@ async def pause(page_request: PageRequest) -> web.Response:
 async def retry_now(page_request: PageRequest) -> web.Response:
     """Makes all waiting deliveries of a target due at once, and goes back to its page."""
     name = page_request.request.match_info["name"]
-    response = await page_request.post(Retried, "/now", target=name)
+    response = await page_request.post(targets.retry_now, TargetAction(target=name))
     text = f"{format_count(response['due'], 'delivery is', 'deliveries are')} due now."
     if response["left"]:
         text += f" {describe_left(response['left'])}."

@@ -8,7 +8,7 @@ from aiohttp import web
 from msgspec import Struct
 
 from esb.admin.api.merge_rules import gaps_of
-from esb.admin.messages.message_trace import MAX_MESSAGES, Trace, TracedMessage
+from esb.admin.messages.message_trace import MAX_MESSAGES, Trace, TracedMessage, trace_message
 from esb.admin.messages.message_view import DeliveryDetails
 from esb.admin.messages.message_words import (
     MADE_WORDS,
@@ -18,7 +18,8 @@ from esb.admin.messages.message_words import (
     format_rows,
     left_out_parts,
 )
-from esb.admin.messages.search import SearchResult
+from esb.admin.messages.search import search_messages
+from esb.admin.request_types import SearchRequest, TraceRequest
 from esb.engine.store.outbox.early_retries import CIRCUIT_OPEN, RETRY_AFTER
 from esb.engine.store.outbox.file_names import received_name
 from esb.engine.store.records import QUESTION_CLASS
@@ -134,7 +135,7 @@ async def show_timeline(page_request: PageRequest) -> web.Response:
     """The events of all messages with the business key `q`. A text that is no key leads to the search."""
     key = page_request.request.query.get("q", "").strip()
     before = page_request.request.query.get("before", "")
-    result = await page_request.get(SearchResult, "/search", q=key, before=before, limit=MESSAGES_OF_PAGE)
+    result = await page_request.get(search_messages, SearchRequest(q=key, before=before, limit=MESSAGES_OF_PAGE))
     if not result["by_key"]:
         return page_request.redirect(url("/ui/messages", q=key))
     traces = await asyncio.gather(*(_read_trace(page_request, hit["id"]) for hit in reversed(result["found"])))
@@ -159,7 +160,7 @@ async def _read_trace(page_request: PageRequest, uid: str) -> Trace:
     The trace is empty if the message was deleted after the search.
     """
     try:
-        return await page_request.get(Trace, "/trace/{id}", id=uid)
+        return await page_request.get(trace_message, TraceRequest(id=uid))
     except Refused as error:
         if error.status != 404:
             raise

@@ -8,8 +8,10 @@ from msgspec.structs import replace
 
 from esb.admin.changes import waiting_report
 from esb.admin.changes.waiting_report import REPLACED, UpdateReport, count_updatable, list_unreached, update_command
-from esb.admin.monitoring.bus_status import BusStatus
-from esb.admin.operation.pauses import Resumed
+from esb.admin.changes.waiting_update import compare_waiting, update_waiting
+from esb.admin.monitoring.status import read_status
+from esb.admin.operation import pauses
+from esb.admin.request_types import OutdatedRequest, ResumeRequest, UpdateWaitingRequest
 from esb.admin.serializers import TargetWaiting
 from esb.features.page.formats import format_moment
 from esb.features.page.page_request import ActionNotice, PageRequest, Refused
@@ -23,12 +25,14 @@ async def request_report(page_request: PageRequest, target: str, *, update: bool
     """
     report: UpdateReport | None = None
     while report is None or report["after"]:
-        fields = {"target": target, "after": report and report["after"]}
+        after = None if report is None else report["after"]
         if update:
             seen = (await page_request.form()).get("configuration")
-            part = await page_request.post(UpdateReport, "/waiting/update", **fields, configuration=seen, reason=reason)
+            part = await page_request.post(
+                update_waiting, UpdateWaitingRequest(target=target, after=after, configuration=seen, reason=reason)
+            )
         else:
-            part = await page_request.get(UpdateReport, "/waiting/outdated", **fields)
+            part = await page_request.get(compare_waiting, OutdatedRequest(target=target, after=after))
         report = waiting_report.add_report(report, part)
     return report
 
@@ -50,7 +54,7 @@ async def read_outdated(page_request: PageRequest, target: str) -> dict[str, Any
     compares again.
     """
     try:
-        report = await page_request.get(UpdateReport, "/waiting/outdated", target=target)
+        report = await page_request.get(compare_waiting, OutdatedRequest(target=target))
     except Refused:
         return None
     return report_view(report) if report["counts"] else None
@@ -96,9 +100,7 @@ async def show_outdated(page_request: PageRequest) -> web.Response:
 
 
 async def _render(page_request: PageRequest, report: UpdateReport, **more: Any) -> web.Response:
-    part = next(
-        item for item in (await page_request.get(BusStatus, "/status"))["targets"] if item["name"] == report["target"]
-    )
+    part = next(item for item in (await page_request.get(read_status))["targets"] if item["name"] == report["target"])
     return page_request.render("target_outdated.html", part=part, outdated=report_view(report), **more)
 
 
@@ -125,7 +127,7 @@ async def resume(page_request: PageRequest) -> web.Response:
             return await _render(
                 page_request, report, notice=ActionNotice("attention", f"Target {name} is not resumed yet.")
             )
-    response = await page_request.post(Resumed, "/resume", scope="target", name=name)
+    response = await page_request.post(pauses.resume, ResumeRequest(scope="target", name=name))
     line = command("resume", "target", name, {"yes": "--update", "no": "--no-update"}.get(choice or ""))
     notice = with_dead_letters(done(response, f"Target {name} is resumed.", line), response)
     report = report or response["outdated"]

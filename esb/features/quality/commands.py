@@ -12,7 +12,14 @@ from esb.cli.repair.selection import check_later
 from esb.cli.terminal import print_line, print_lines
 from esb.errors import counted
 lazy from esb.admin.serializers import NamedCount
-lazy from esb.features.quality.endpoints import DriftAccepted, NamedFigures, Quality
+lazy from esb.features.quality.endpoints import (
+    AcceptDriftRequest,
+    NamedFigures,
+    Quality,
+    QualityRequest,
+    accept_drift,
+    score_routes,
+)
 
 
 @click.group(invoke_without_command=True, epilog="Example: esb quality --days 30")
@@ -24,7 +31,7 @@ def quality(context: click.Context, days: int, file: Path | None, as_json: bool)
     """Show the data quality of each route and source: accepted, refused, quarantined (by rule), repaired and duplicate
     messages, and the trend."""
     if context.invoked_subcommand is None:
-        response: Quality = call_api(file, "GET", "/quality", {"days": days})
+        response = call_api(file, score_routes, QualityRequest(days=days))
         print_with_next(response, as_json, _print_quality)
 
 
@@ -35,7 +42,7 @@ def quality(context: click.Context, days: int, file: Path | None, as_json: bool)
 @json_option
 def agree(route: str, seen: str | None, file: Path | None, as_json: bool) -> None:
     """Accept the reported changes in the messages of a route as normal. They are not reported again."""
-    response: DriftAccepted = call_api(file, "POST", "/quality/agree", {"route": route, "seen": seen})
+    response = call_api(file, accept_drift, AcceptDriftRequest(route=route, seen=seen))
     print_with_next(response, as_json, lambda result: print_line(f"{counted(result['agreed'], 'change')} accepted"))
     check_later(response, "esb quality")
 

@@ -7,22 +7,25 @@ from contextlib import suppress
 from datetime import tzinfo
 from functools import partial
 from time import monotonic
-from typing import Final
+from typing import Any, Final, cast
 
 from aiohttp import web
 from msgspec import Struct
 
 from esb.admin.access.message_excerpts import MAX_EXAMPLES
 from esb.admin.api.merge_rules import gaps_of
-from esb.admin.messages.message_view import MessageWithBody
-from esb.admin.monitoring.bus_status import BusStatus
+from esb.admin.endpoints.declarations import DECLARATIONS, Handler
+from esb.admin.messages.message_view import MessageWithBody, show_message
+from esb.admin.monitoring.status import read_status
 from esb.admin.request_parsing import BadRequest, Forbidden
+from esb.admin.request_types import MessageRequest, Named
 from esb.errors import EncodeError
 from esb.features.page.formats import format_moment
 from esb.features.page.page_part import Page
 from esb.features.page.page_request import ActionNotice, PageRequest, Refused, RenderedSection
 from esb.features.page.rendering import command, url
 from esb.features.page.time_fields import as_local, with_offset
+from esb.features.replay.again.handlers import preview_again, process_again
 from esb.features.replay.again.report import (
     KIND_WORDS,
     AgainPreview,
@@ -33,7 +36,7 @@ from esb.features.replay.again.report import (
     list_examples,
 )
 from esb.features.replay.defaults import list_repeatable
-from esb.features.replay.handlers import ReplayJson, ReplayStarted
+from esb.features.replay.handlers import ReplayStarted, show_replay
 from esb.groups import group_by
 from esb.message.csv.csv_formulas import write_list
 from esb.plugin.on_demand import table_writer
@@ -50,15 +53,21 @@ _WORKBOOK: Final = "application/vnd.openxmlformats-officedocument.spreadsheetml.
 class AgainSelection(Struct, frozen=True, kw_only=True):
     """Messages to process again.
 
-    `endpoint` previews and starts that, and takes `fields`. `address` is their page, which takes `query`. The downloads
-    are at `/download` below it. `words` are those of the same command, if there is one.
+    `previewer` and `starter` are the handlers, which take `fields`. `address` is their page, which takes `query`. The
+    downloads are at `/download` below it. `words` are those of the same command, if there is one.
     """
 
-    endpoint: str
+    previewer: Handler[Any, AgainPreview]
+    starter: Handler[Any, ReplayStarted]
     fields: Mapping[str, object]
     address: str
     query: Mapping[str, str]
     words: Sequence[str] = ()
+
+    @property
+    def endpoint(self) -> str:
+        """The path that its form needs the right for."""
+        return DECLARATIONS[self.starter].path
 
     async def _read(
         self, page_request: PageRequest, times: Mapping[str, str], limit: int, seconds: float, only: str = ""
@@ -66,9 +75,9 @@ class AgainSelection(Struct, frozen=True, kw_only=True):
         """Fetches and joins the pages of a preview. `after` stays set if `seconds` run out first."""
         deadline = monotonic() + seconds
         given = {**self.fields, **_read_times(page_request, times), "limit": limit, "only": only}
-        found = await page_request.get(AgainPreview, self.endpoint, **given)
+        found = await page_request.get(self.previewer, given)
         while found["after"] and monotonic() < deadline:
-            share = await page_request.get(AgainPreview, self.endpoint, **given, after=found["after"])
+            share = await page_request.get(self.previewer, {**given, "after": found["after"]})
             found = add_preview(found, share, limit)
         return found
 
@@ -166,14 +175,8 @@ class AgainSelection(Struct, frozen=True, kw_only=True):
                 )
             seen.update(causes=lists["cause"], declined=sorted(set(lists["offered"]) - set(lists["cause"])))
         try:
-            started = await page_request.post(
-                ReplayStarted,
-                self.endpoint,
-                **self.fields,
-                **_read_times(page_request, form),
-                **seen,
-                name=prefix + form.get("name", ""),
-            )
+            fields = {**self.fields, **_read_times(page_request, form), **seen, "name": prefix + form.get("name", "")}
+            started = await page_request.post(self.starter, fields)
         except Refused as error:
             if error.status in (401, 403):
                 raise
@@ -256,22 +259,26 @@ def _read_selection(page_request: PageRequest) -> AgainSelection:
         query["id"] = uid
         fields["ids"] = [uid]
     words = ["messages", "replay", uid, *options, "--process-again"]
-    return AgainSelection(endpoint="/process-again", fields=fields, address=ADDRESS, query=query, words=words)
+    return AgainSelection(
+        previewer=preview_again, starter=process_again, fields=fields, address=ADDRESS, query=query, words=words
+    )
 
 
 async def show_preview(page_request: PageRequest) -> web.Response:
     """Shows the page "Process again". While the replay `run` is running, it shows its progress instead."""
     selection = _read_selection(page_request)
     name = page_request.request.query.get("run")
-    run = await page_request.get(ReplayJson, "/replays/{name}", name=name) if name else None
+    run = await page_request.get(show_replay, Named(name=name)) if name else None
     is_running = run is not None and run["phase"] == "running"
     # Read before the preview, so that a change between the two refuses "Send again".
-    running = (await page_request.get(BusStatus, "/status"))["hash"] if "id" in selection.query else None
+    running = (await page_request.get(read_status))["hash"] if "id" in selection.query else None
     preview = RenderedSection("") if is_running else await selection.render(page_request)
     repeatable = {}
     if "id" in selection.query and run is None:
         with suppress(Refused):  # the preview has said why
-            message = await page_request.get(MessageWithBody, "/messages/{id}", id=selection.query["id"])
+            message = cast(
+                MessageWithBody, await page_request.get(show_message, MessageRequest(id=selection.query["id"]))
+            )
             page_request.routes = [message["route"]]
             repeatable = list_repeatable(message)
     page = page_request.render(

@@ -19,7 +19,10 @@ from esb.cli.output import CommandError, print_response, print_table, print_with
 from esb.cli.terminal import print_line, print_lines
 from esb.features.replay.defaults import describe_replaced
 from esb.redaction import printable
-lazy from esb.features.replay.handlers import ReplayJson, ReplayList, ReplayStopped
+lazy from esb.admin.request_types import Named
+lazy from esb.features.replay import handlers
+lazy from esb.features.replay.handlers import ReplayJson, ReplayList, ReplayStopped, start_replay
+lazy from esb.features.replay.requests import StartReplayRequest, StopReplayRequest
 
 POLL_S = 0.2
 REPORT_S = 2.0
@@ -37,7 +40,7 @@ def replays(file: Path | None) -> None:
 @table_options
 def list_replays(file: Path | None, as_json: bool) -> None:
     """List the replays with their progress, the newest first."""
-    response: ReplayList = call_api(file, "GET", "/replays")
+    response = call_api(file, handlers.list_replays)
     print_response(response, as_json, _print_list)
 
 
@@ -47,7 +50,7 @@ def list_replays(file: Path | None, as_json: bool) -> None:
 @json_option
 def show_replay(name: str, file: Path | None, as_json: bool) -> None:
     """Show the progress of one replay, and why it ended."""
-    response: ReplayJson = call_api(file, "GET", "/replays/{name}", {"name": name})
+    response = call_api(file, handlers.show_replay, Named(name=name))
     print_response(response, as_json, _print_replay)
 
 
@@ -66,7 +69,7 @@ def stop_replay(name: str, file: Path | None, as_json: bool) -> None:
 def has_interrupted(config: BusConfig | Path | None) -> bool:
     """Whether the status names an interrupted replay. It is false if the user cannot read the replays."""
     with suppress(CommandError):
-        listed: ReplayList = call_api(config, "GET", "/replays", local=False)
+        listed = call_api(config, handlers.list_replays, local=False)
         return any(run.get("unfinished") for run in listed["replays"])
     return False
 
@@ -75,7 +78,9 @@ def close_interrupted(file: Path | None, fields: Mapping[str, object]) -> None:
     """Clears an interrupted replay from the status, by starting a replay without items in its place."""
     if has_interrupted(file):
         with suppress(CommandError):
-            call_api(file, "POST", "/replays", {**fields, "name": secrets.token_hex(6)}, local=False)
+            call_api(
+                file, start_replay, cast(StartReplayRequest, {**fields, "name": secrets.token_hex(6)}), local=False
+            )
 
 
 def follow_replay(config: BusConfig, name: str) -> ReplayJson:
@@ -96,14 +101,14 @@ def follow_replay(config: BusConfig, name: str) -> ReplayJson:
 
 
 def _read(config: BusConfig, name: str) -> ReplayJson:
-    run: ReplayJson = call_api(config, "GET", "/replays/{name}", {"name": name})
+    run = call_api(config, handlers.show_replay, Named(name=name))
     if any(item["name"].startswith("worker") for item in gaps_of(run).get("absent", ())) and run["phase"] != "running":
         raise CommandError(f"the progress of a worker is not known: esb replays show {name}", 1)
     return run
 
 
 def _stop(file: Path | BusConfig | None, name: str) -> ReplayStopped:
-    return cast("ReplayStopped", call_api(file, "POST", "/replays/{name}/stop", {"name": name}))
+    return call_api(file, handlers.stop_replay, StopReplayRequest(name=name))
 
 
 def _print_list(response: ReplayList) -> None:

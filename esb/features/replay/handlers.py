@@ -1,6 +1,8 @@
 """Handlers for replays at a rate: the dry run, the start, the progress and the stop. Each worker and node replays the
 items of its own store, at its share of the rate."""
 
+# ruff: noqa: UP037 - a class would load the lazy types of fields without quotes
+
 import asyncio
 import re
 from collections.abc import Mapping, Sequence
@@ -86,7 +88,7 @@ class TrialDetails(TrialJson):
     trouble: str
     sent: bool
     lacks_reply: bool
-    outputs: list[OutputJson]
+    outputs: "list[OutputJson]"
 
 
 class ReplayPreview(WithNext, WithSeen):

@@ -2,7 +2,7 @@
 
 import secrets
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from aiohttp import web
 from msgspec.structs import replace
@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from esb.admin.api.merge_rules import gaps_of
 from esb.admin.repair.commands import KEEPING_EDITS
 from esb.admin.request_parsing import parse_integer
+from esb.admin.request_types import Named
 from esb.features.page.held_offers import needs_consent
 from esb.features.page.held_selection import TITLES, HeldSelection, read_selection
 from esb.features.page.outcome_notice import report_outcomes
@@ -17,10 +18,16 @@ from esb.features.page.page_part import Page, PagePart
 from esb.features.page.page_request import ActionNotice, MenuEntry, PageRequest, Refused, RenderedSection
 from esb.features.page.rendering import command, url
 from esb.features.page.waiting_update import read_outdated
-from esb.features.replay import again_pages
+from esb.features.replay import again_pages, handlers
 from esb.features.replay.defaults import DEFAULT_WAIT, list_repeatable
-from esb.features.replay.handlers import ReplayJson, ReplayList, ReplayPreview, ReplayStarted, ReplayStopped
-from esb.features.replay.send_again import SentAgain
+from esb.features.replay.handlers import (
+    ReplayJson,
+    preview_replay,
+    start_replay,
+    stop_replay,
+)
+from esb.features.replay.requests import PreviewRequest, SendAgainRequest, StartReplayRequest, StopReplayRequest
+from esb.features.replay.send_again import send_message_again
 
 PAGE_RATE: Final = "10/s"
 """The rate that the form proposes."""
@@ -35,7 +42,8 @@ async def send_again(page_request: PageRequest) -> web.Response:
     address = url("/ui/messages", name[:36])
     try:
         response = await page_request.post(
-            SentAgain, "/send-again", id=name, through=through, reason=reason, configuration=form.get("configuration")
+            send_message_again,
+            SendAgainRequest(id=name, through=through, reason=reason, configuration=form.get("configuration")),
         )
     except Refused as error:
         if error.status not in (400, 409):
@@ -67,7 +75,7 @@ async def _render_dry_run(
     pair_by = given.get("pair_by") or "nothing"
     rest_of = given.get("rest_of", "")
     fields = {**selection.parameters, "through": through, "pair_by": pair_by, "rest_of": rest_of}
-    found = await page_request.get(ReplayPreview, "/held/{kind}/preview", **fields, limit=MAX_SHOWN)
+    found = await page_request.get(preview_replay, cast(PreviewRequest, {**fields, "limit": MAX_SHOWN}))
     has_only_stored = found["counts"].keys() == {"untried"} and not found.get("unpaired")
     if not given.get("through") and has_only_stored:  # such as a whole list, or a tap's copy
         return await _render_dry_run(page_request, selection, {**given, "through": "sent"}, refusal)
@@ -113,13 +121,17 @@ async def start(page_request: PageRequest) -> web.Response:
     is_filter = bool(selection.fields) and "ids" not in selection.fields
     try:
         found = await page_request.post(
-            ReplayStarted,
-            "/replays",
-            **selection.parameters,
-            **fields,
-            seen=selection.seen,
-            all=is_filter,
-            keep_newer=False if form.get("overwrite") else None,
+            start_replay,
+            cast(
+                StartReplayRequest,
+                {
+                    **selection.parameters,
+                    **fields,
+                    "seen": selection.seen,
+                    "all": is_filter,
+                    "keep_newer": False if form.get("overwrite") else None,
+                },
+            ),
         )
     except Refused as error:
         return await _render_dry_run(page_request, selection, form, error)
@@ -147,13 +159,13 @@ def _warn_of_fewer(shown: int, selected: int) -> ActionNotice | None:
 
 
 async def list_replays(page_request: PageRequest) -> web.Response:
-    found = await page_request.get(ReplayList, "/replays")
+    found = await page_request.get(handlers.list_replays)
     runs = sorted(found["replays"], key=lambda run: run["started"], reverse=True)
     return page_request.render("replay/list.html", found=found, runs=runs)
 
 
 async def show_replay(page_request: PageRequest) -> web.Response:
-    run = await page_request.get(ReplayJson, "/replays/{name}", name=page_request.request.match_info["name"])
+    run = await page_request.get(handlers.show_replay, Named(name=page_request.request.match_info["name"]))
     is_of_list = run["kind"] in TITLES and "lookup" not in run["selection"]
     selection = HeldSelection(run["kind"], run["selection"]) if is_of_list else None
     return page_request.render("replay/progress.html", run=run, selection=selection, rest=_find_rest(run))
@@ -174,7 +186,7 @@ def _find_rest(run: ReplayJson) -> str:
 
 async def stop(page_request: PageRequest) -> web.Response:
     name = page_request.request.match_info["name"]
-    if (await page_request.post(ReplayStopped, "/replays/{name}/stop", name=name))["stopped"]:
+    if (await page_request.post(stop_replay, StopReplayRequest(name=name)))["stopped"]:
         notice = ActionNotice("ok", "The replay is stopped.", command("replays", "stop", name))
     else:
         notice = ActionNotice("info", "The replay had ended before.")
@@ -184,7 +196,7 @@ async def stop(page_request: PageRequest) -> web.Response:
 async def _show_running(page_request: PageRequest, kind: str, groups: object) -> RenderedSection:
     running = [
         run
-        for run in (await page_request.get(ReplayList, "/replays"))["replays"]
+        for run in (await page_request.get(handlers.list_replays))["replays"]
         if run["phase"] == "running" and run["kind"] in (TITLES if kind == "held" else (kind, "held"))
     ]
     return page_request.render_section("replay/running.html", running=running)
@@ -193,7 +205,7 @@ async def _show_running(page_request: PageRequest, kind: str, groups: object) ->
 async def _has_new_result(page_request: PageRequest, name: str) -> bool:
     try:
         found = await page_request.get(
-            ReplayPreview, "/held/{kind}/preview", kind="held", ids=[name], through=KEEPING_EDITS, pair_by="nothing"
+            preview_replay, PreviewRequest(kind="held", ids=[name], through=KEEPING_EDITS, pair_by="nothing")
         )
     except Refused:
         return False  # the list must stay in reach; Try again shows the refusal

@@ -63,15 +63,17 @@ from esb.features.replay.trials import (
 )
 from esb.message.part_names import Names
 from esb.redaction import printable
-lazy from esb.admin.held.dead_letter_commands import HeldList
-lazy from esb.admin.held.planned_outputs import Resent
-lazy from esb.admin.monitoring.bus_status import BusStatus
+lazy from esb.admin.changes.config_versions import replan_deliveries
+lazy from esb.admin.held.dead_letter_commands import list_held
 lazy from esb.admin.monitoring.part_status import TargetStatus
+lazy from esb.admin.monitoring.status import read_status
+lazy from esb.admin.request_types import HeldListRequest, OutputsRequest
 lazy from esb.admin.serializers import WithLater
 lazy from esb.cli.changes.plan import silence_logging
 lazy from esb.cli.changes.running_config import open_planned_config, open_running_config
 lazy from esb.cli.offline_store import read_other_nodes
-lazy from esb.features.replay.handlers import ReplayJson, ReplayPreview, ReplayStarted
+lazy from esb.features.replay.handlers import ReplayJson, ReplayPreview, ReplayStarted, preview_replay, start_replay
+lazy from esb.features.replay.requests import PreviewRequest, StartReplayRequest
 
 BATCH_SIZE = 50
 """Deliveries in one request."""
@@ -176,7 +178,7 @@ def run_replay(
 
 def _read_seen(file: Path | None) -> str:
     """Returns the present mark of the held items."""
-    found: HeldList = call_api(file, "GET", "/held/{kind}", {"kind": "held", "limit": 1}, quiet=True)
+    found = call_api(file, list_held, HeldListRequest(kind="held", limit=1), quiet=True)
     return found["seen"]
 
 
@@ -199,7 +201,7 @@ def _ask_for_preview(file: Path | None, request: Mapping[str, Any]) -> ReplayPre
     given = {name: value for name, value in request.items() if value and name not in ("all", "seen")}
     fields = {name: "1" if value is True else value for name, value in given.items()}
     fields |= {"limit": 1, "withhold": "1"}
-    return cast("ReplayPreview", call_api(file, "GET", "/held/{kind}/preview", fields, local=False))
+    return call_api(file, preview_replay, cast(PreviewRequest, fields), local=False)
 
 
 def _list_risks(response: ReplayPreview | ReplayStarted) -> list[str]:
@@ -256,7 +258,7 @@ def _check_halts(file: Path | None, request: Mapping[str, Any], selection: set[s
     That does not apply to a target which the replay resumes."""
     if not selection:
         return
-    targets = cast("BusStatus", call_api(file, "GET", "/status", local=False))["targets"]
+    targets = call_api(file, read_status, local=False)["targets"]
     halted = [row for row in targets if row["name"] in selection and row["halt"] is not None]
     resumable = _ask_for_preview(file, request)["resumable"] if halted and request["kind"] != "delivered" else []
     for row in halted:
@@ -375,7 +377,7 @@ def _send(
     selected = 0
     later: WithLater = {}
     if items:
-        started: ReplayStarted = call_api(config, "POST", "/replays", fields, local=False)
+        started = call_api(config, start_replay, cast(StartReplayRequest, fields), local=False)
         selected = started["selected"]
         later = count_later(started.get("later", 0))
         for warning in _list_risks(started):
@@ -426,8 +428,8 @@ def _replan(file: Path | None, items: Sequence[DeliveryTrial], options: ReplayOp
     for item in items:
         encoded = [EncodedOutput(one.content, one.body.media, *astuple(one)[1:]) for one in item.outputs]
         outputs[item.id] = base64.b64encode(msgspec.msgpack.encode(encoded)).decode()
-    request = {"deliveries": outputs, "reason": options.why or f"through {options.through}"}
-    return len(cast("Resent", call_api(file, "POST", "/replan", request, local=False))["replayed"])
+    request = OutputsRequest(deliveries=outputs, reason=options.why or f"through {options.through}")
+    return len(call_api(file, replan_deliveries, request, local=False)["replayed"])
 
 
 def _print_trials(file: Path | None, response: _Trials, edits: int) -> None:

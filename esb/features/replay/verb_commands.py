@@ -4,7 +4,7 @@ planning in `planned_commands.py` is imported late."""
 import shlex
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, cast
+from typing import Any
 
 import click
 from click.core import ParameterSource
@@ -36,12 +36,14 @@ from esb.cli.repair.selection import (
 )
 from esb.cli.terminal import print_line, print_lines
 from esb.features.replay.defaults import DEFAULT_RATE, DEFAULT_WAIT, MISSING_HINT, ReplayOptions, list_repeatable
-lazy from esb.admin.messages.message_trace import Trace
-lazy from esb.admin.monitoring.bus_status import BusStatus
+lazy from esb.admin.messages.message_trace import trace_message
+lazy from esb.admin.monitoring.status import read_status
 lazy from esb.admin.request_parsing import selection_command
+lazy from esb.admin.request_types import TraceRequest
 lazy from esb.features.replay.again.command import run_again
 lazy from esb.features.replay.planned_commands import run_replay
-lazy from esb.features.replay.send_again import SentAgain
+lazy from esb.features.replay.requests import SendAgainRequest
+lazy from esb.features.replay.send_again import SentAgain, send_message_again
 
 
 def send_again(
@@ -55,10 +57,12 @@ def send_again(
         raise CommandError("with an ID or a key, only --route and --target can narrow the selection", 2)
     config, _ = find_bus(file)
     chosen = _choose(config, name, which["route"], which["target"])
-    fields = {"id": chosen, "through": options.through, "dry": options.diff, "reason": options.why}
-    fields |= {"keep_newer": False} if options.overwrite else {}
-    fields |= {"configuration": seen} if seen else {}
-    response: SentAgain = call_api(config, "POST", "/send-again", fields, local=False)
+    request = SendAgainRequest(
+        id=chosen, through=options.through, dry=options.diff, reason=options.why or "", configuration=seen or None
+    )
+    if options.overwrite:
+        request["keep_newer"] = False
+    response = call_api(config, send_message_again, request, local=False)
     if options.diff and response["trial"]["sent"]:
         guard = f"--configuration {response['configuration'][:12]}"
         response["next"] = f"esb messages replay {chosen} --through {options.through} {guard}"
@@ -71,7 +75,7 @@ def _choose(config: BusConfig, name: str, route: str | None, target: str | None)
 
     Ends with exit code 1 if nothing can be sent again, and with 2 if there are several candidates.
     """
-    trace: Trace = call_api(config, "GET", "/trace/{id}", {"id": name}, local=False)
+    trace = call_api(config, trace_message, TraceRequest(id=name), local=False)
     journeys = with_local_times(trace)["journeys"]
     if any(item["id"] == name and target in (None, item["target"]) for one in journeys for item in one["deliveries"]):
         return name
@@ -258,7 +262,7 @@ def replay_held(
     if delivered and (plans_again or has_rate):
         unused, used = ("--delivered", "--through or --diff") if plans_again else ("--rate", "--delivered")
         print_line(f"! {unused} has no effect with {used}. For delivered items, use esb messages replay", err=True)
-    elif has_rate and not plans_again and not cast("BusStatus", call_api(file, "GET", "/status"))["running"]:
+    elif has_rate and not plans_again and not call_api(file, read_status)["running"]:
         print_line("! --rate has no effect while the bus is stopped: all are sent when it starts", err=True)
         has_rate = False
     if plans_again or (has_rate and not delivered):

@@ -23,8 +23,10 @@ lazy from esb.features.report.endpoints import (
     PreviousPeriod,
     Report,
     ReportedIncident,
+    ReportRequest,
     RouteReport,
     TargetReport,
+    report_period,
 )
 
 _FAILED: Final = ("refused", "quarantined", "parked", "dead", "expired")
@@ -144,7 +146,7 @@ def report(context: click.Context, since: str, file: Path | None, as_json: bool)
     """Report on a period: volume, failures, causes by cost, slowest targets, cases that were never hit,
     incidents, who calls which version, and the period before."""
     context.meta["esb.headers"] = True  # a report is read as text, also in a mail from cron
-    response: Report = call_api(file, "GET", "/report", {"since": since})
+    response = call_api(file, report_period, ReportRequest(since=since))
     response["causes"].sort(key=lambda item: (-item["seconds"], item["name"]))
     compared = {**response, "comparison": compare_periods(response)}
     print_response(compared, as_json, lambda _: _print_report(with_local_times(response)))

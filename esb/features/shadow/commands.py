@@ -10,8 +10,8 @@ from esb.cli.options import config_option, table_options
 from esb.cli.output import print_with_next
 from esb.cli.terminal import print_line
 from esb.redaction import printable
-lazy from esb.admin.serializers import Forgotten
-lazy from esb.features.shadow.endpoints import Comparisons
+lazy from esb.admin.request_types import TargetAction
+lazy from esb.features.shadow.endpoints import ComparedRequest, Comparisons, list_comparisons, reset_comparison
 
 
 @click.command(epilog="Example: esb compare; esb compare erp --anew")
@@ -27,12 +27,12 @@ def compare(target: str | None, file: Path | None, as_json: bool, anew: bool) ->
     if anew:
         if target is None:
             raise click.UsageError("the target is missing: write esb compare TARGET --anew")
-        forgotten: Forgotten = call_api(file, "POST", "/compared/forget", {"target": target})
+        forgotten = call_api(file, reset_comparison, TargetAction(target=target))
         print_with_next(
             forgotten, as_json, lambda result: print_line(f"the counters of {result['forgotten']} were reset")
         )
     else:
-        response: Comparisons = call_api(file, "GET", "/compared", {"target": target} if target else {})
+        response = call_api(file, list_comparisons, ComparedRequest(target=target or None))
         print_with_next(response, as_json, _print_comparisons)
 
 

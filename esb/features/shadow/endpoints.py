@@ -24,7 +24,7 @@ from esb.features.shadow.queries import EQUAL, NOT_COMPARED, ResponseDifference
 class ComparedRequest(Withholding, total=False):
     """A request for the comparison of one target, or of all."""
 
-    target: str
+    target: str | None
 
 
 class DifferenceJson(TypedDict):

@@ -14,10 +14,8 @@ from esb.hooks import hook
 lazy from esb.admin.access.pasted_rights import TableRights
 lazy from esb.admin.control_bus import ControlBus
 lazy from esb.admin.endpoints import Endpoint, list_declared
-lazy from esb.admin.monitoring.bus_status import WaitingDraft
 lazy from esb.admin.monitoring.status_part import StatusPart
 lazy from esb.admin.request_types import ActingUser
-lazy from esb.admin.serializers import ProblemJson
 lazy from esb.cli.cli_part import CliPart
 lazy from esb.config.model import Config
 lazy from esb.engine.bus import Bus
@@ -105,17 +103,7 @@ def esb_pages() -> PagePart:
 
 @hook
 def esb_status() -> StatusPart:
-    return StatusPart(drafts=_list_waiting, problems=_list_problems)
-
-
-async def _list_problems(control: ControlBus) -> Sequence[ProblemJson]:
-    return await list_problems(control)
-
-
-async def _list_waiting(control: ControlBus) -> Sequence[WaitingDraft]:
-    if control.bus is None:
-        return ()
-    return await list_waiting(control)
+    return StatusPart(drafts=list_waiting, problems=list_problems)
 
 
 @hook

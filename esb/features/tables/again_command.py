@@ -2,7 +2,7 @@
 
 import secrets
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, cast
 
 from esb.cli.bus_config import find_bus
 from esb.cli.client import call_api
@@ -11,9 +11,8 @@ from esb.cli.output import print_with_next
 from esb.cli.terminal import print_line
 from esb.features.replay.again.command import bind_to_preview, is_start_needed, print_preview, read_preview, shown_limit
 from esb.features.tables.responses import replay_prefix
-lazy from esb.features.replay.handlers import ReplayStarted
-
-_ENDPOINT: Final = "/tables/process-again"
+lazy from esb.features.tables.delivered import preview_after_change, process_after_change
+lazy from esb.features.tables.requests import ProcessAfterChangeRequest
 
 
 def process_change_again(
@@ -25,7 +24,9 @@ def process_change_again(
     """
     config, _ = find_bus(file)
     selection = read_typed_times(which, config)
-    preview = read_preview(config, {**selection, "overwrite": overwrite or None}, shown_limit(as_json), _ENDPOINT)
+    preview = read_preview(
+        config, {**selection, "overwrite": overwrite or None}, shown_limit(as_json), preview_after_change
+    )
     if not as_json:
         print_preview(preview)
     if dry_run or not is_start_needed(config, preview):
@@ -33,6 +34,6 @@ def process_change_again(
         return
     name = replay_prefix(which["change"]) + secrets.token_hex(4)
     fields = {**selection, **bind_to_preview(preview), "name": name, "reason": reason, "keep_newer": not overwrite}
-    started: ReplayStarted = call_api(config, "POST", _ENDPOINT, fields, local=False)
+    started = call_api(config, process_after_change, cast(ProcessAfterChangeRequest, fields), local=False)
     response = {**preview, "next": started["next"], "replay": started}
     print_with_next(response, as_json, lambda _: print_line(f"replay {name} sends them, and stops if one fails"))

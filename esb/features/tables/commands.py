@@ -3,13 +3,14 @@
 import base64
 import shlex
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import redirect_stdout, suppress
 from pathlib import Path
 from typing import Any, BinaryIO, Final, cast
 
 import click
 
+from esb.admin.endpoints.declarations import Handler
 from esb.cli.bus_config import load_reachable_config
 from esb.cli.client import call_api
 from esb.cli.options import combine_options, config_option, table_options
@@ -22,19 +23,32 @@ from esb.features.tables import output
 lazy from esb.config.locations import rejection_reason
 lazy from esb.config.model import Config
 lazy from esb.config.sections.tables.csv_file import LOOKUPS_FOLDER
+lazy from esb.features.tables.aftermath import replay_affected, show_affected, update_affected
 lazy from esb.features.tables.again_command import process_change_again
+lazy from esb.features.tables.applying import approve_draft, discard_draft, reject_draft, submit_draft
+lazy from esb.features.tables.deciding import accept_file, restore_changes
+lazy from esb.features.tables.editing import edit_table, merge_draft, undo_change
+lazy from esb.features.tables.held_items import list_missing
+lazy from esb.features.tables.requests import (
+    AffectedRequest,
+    DecisionRequest,
+    DownloadRequest,
+    EditRequest,
+    HistoryRequest,
+    MergeRequest,
+    MissingRequest,
+    ReplayAffectedRequest,
+    ReviewRequest,
+    RowsRequest,
+    UndoRequest,
+)
 lazy from esb.features.tables.responses import (
-    Affected,
-    Download,
     Edited,
-    Finished,
-    MissingRows,
     Review,
-    Rows,
-    TableHistory,
-    TableList,
     TableOutcome,
 )
+lazy from esb.features.tables.review import review_draft
+lazy from esb.features.tables.views import download_table, list_tables, show_history, show_rows
 
 _REASON_HELP: Final = "The reason; stored with your name."
 _reason_option = click.option("--why", "--reason", "reason", help=_REASON_HELP)
@@ -50,7 +64,7 @@ _yes_option = click.option("--yes", is_flag=True, help="Do not ask.")
 def tables(context: click.Context, file: Path | None, as_json: bool) -> None:
     """List routing tables, decision tables, lookups and holidays, with their drafts."""
     if context.invoked_subcommand is None:
-        found: TableList = _call(file, "GET", "/tables")
+        found = _call(file, list_tables)
         print_response(found, as_json, output.print_tables)
         if found["tables"]:
             _suggest("show", found["tables"][0]["name"])
@@ -62,8 +76,10 @@ def _subcommand(example: str) -> Callable[[Callable[..., None]], click.Command]:
     return lambda function: declare(config_option(table_options(function)))
 
 
-def _call(file: Path | None, method: str, path: str, **fields: Any) -> Any:
-    return call_api(file, method, path, fields, local=False)
+def _call[Request: Mapping[str, object], Response](
+    file: Path | None, handler: Handler[Request, Response], request: Request | None = None
+) -> Response:
+    return call_api(file, handler, request, local=False)
 
 
 def _suggest(*words: object) -> None:
@@ -72,7 +88,7 @@ def _suggest(*words: object) -> None:
 
 def _name_draft(file: Path | None, draft: str, revision: int | None) -> dict[str, Any]:
     """The fields that name a draft: with the given revision, or else with its present one."""
-    for table in cast("TableList", _call(file, "GET", "/tables"))["tables"]:
+    for table in _call(file, list_tables)["tables"]:
         for item in table["drafts"]:
             if item["id"] == draft:
                 return {"draft": draft, "revision": item["revision"] if revision is None else revision}
@@ -96,7 +112,7 @@ def _report_edit(edited: Edited, as_json: bool) -> None:
 @click.option("--limit", type=click.IntRange(1), default=100, help="The maximum number of rows (default 100).")
 def show(words: Sequence[str], file: Path | None, as_json: bool, **fields: Any) -> None:
     """Show the rows that have all WORDS, and how often each was used."""
-    response: Rows = _call(file, "GET", "/tables/rows", q=" ".join(words), **fields)
+    response = _call(file, show_rows, cast(RowsRequest, {"q": " ".join(words), **fields}))
     print_response(response, as_json, output.print_rows)
 
 
@@ -104,7 +120,7 @@ def show(words: Sequence[str], file: Path | None, as_json: bool, **fields: Any) 
 @click.argument("table")
 def missing(table: str, file: Path | None, as_json: bool) -> None:
     """List the rows that held messages lack. Applying such a row releases its messages."""
-    response: MissingRows = _call(file, "GET", "/tables/missing", table=table)
+    response = _call(file, list_missing, MissingRequest(table=table))
     print_response(response, as_json, output.print_missing)
 
 
@@ -125,8 +141,10 @@ def download(path: Path, file: Path | None, as_json: bool, **fields: Any) -> Non
     """Write a table for a spreadsheet: as a workbook if PATH ends with .xlsx, else as CSV."""
     if path.exists():
         raise CommandError(f"{path} exists. Remove it, or name another file", 1)
-    found: Download = _call(
-        file, "GET", "/tables/download", format="xlsx" if path.suffix.lower() == ".xlsx" else "csv", **fields
+    found = _call(
+        file,
+        download_table,
+        cast(DownloadRequest, {"format": "xlsx" if path.suffix.lower() == ".xlsx" else "csv", **fields}),
     )
     print_response({"files": [_save(base64.b64decode(found["content"]), path)]}, as_json, print_paths)
 
@@ -137,7 +155,7 @@ def _read_unexported(file: Path | None, config: Config) -> dict[str, StoredTable
     For a stopped bus, these are the tables that its next start would read.
     """
     try:
-        items = [item for item in cast("TableList", _call(file, "GET", "/tables"))["tables"] if item["in_store"]]
+        items = [item for item in _call(file, list_tables)["tables"] if item["in_store"]]
     except CommandError as error:
         if error.exit_code == 3 and not rejection_reason(config.file):
             found = read_all_stored(config.data_folder)
@@ -146,9 +164,7 @@ def _read_unexported(file: Path | None, config: Config) -> dict[str, StoredTable
         raise
 
     def fetch(name: str) -> bytes:
-        return base64.b64decode(
-            cast("Download", _call(file, "GET", "/tables/download", table=name, format="file"))["content"]
-        )
+        return base64.b64decode(_call(file, download_table, DownloadRequest(table=name, format="file"))["content"])
 
     return {item["name"]: StoredTable(item["replaces"], fetch(item["name"])) for item in items}
 
@@ -202,7 +218,7 @@ def edit(table: str, draft: str | None, revision: int | None, file: Path | None,
     """Change one row in a draft. CELLS are COLUMN=TEXT. Without --row, the row with this key is changed or added."""
     edits = [_parse_edit(**change)]
     basis = _name_draft(file, draft, revision) if draft else {}
-    response: Edited = _call(file, "POST", "/tables/edit", table=table, edits=edits, **basis)
+    response = _call(file, edit_table, cast(EditRequest, {"table": table, "edits": edits, **basis}))
     _report_edit(response, as_json)
 
 
@@ -214,7 +230,7 @@ def upload(table: str, path: BinaryIO, draft: str | None, file: Path | None, as_
     """Make a draft with all rows of a CSV file or a workbook."""
     basis = _name_draft(file, draft, None) if draft else {}
     content = base64.b64encode(path.read()).decode()
-    response: Edited = _call(file, "POST", "/tables/edit", table=table, upload=content, **basis)
+    response = _call(file, edit_table, cast(EditRequest, {"table": table, "upload": content, **basis}))
     _report_edit(response, as_json)
 
 
@@ -231,7 +247,7 @@ def _stop_if_blocked(found: Review) -> None:
 @click.option("--limit", type=click.IntRange(1), help="The maximum number of changed rows to show.")
 def review(draft: str, file: Path | None, as_json: bool, **fields: Any) -> None:
     """Show the changed cells of a draft, its conflicts, and its effect on recent messages."""
-    found: Review = _call(file, "GET", "/tables/review", draft=draft, **fields)
+    found = _call(file, review_draft, cast(ReviewRequest, {"draft": draft, **fields}))
     print_response(found, as_json, output.print_review)
     _stop_if_blocked(found)
     if found["draft"]["state"] != "scheduled":
@@ -241,7 +257,7 @@ def review(draft: str, file: Path | None, as_json: bool, **fields: Any) -> None:
 
 def _confirm(file: Path | None, draft: str, revision: int | None, question: str) -> int:
     """Shows the review of a draft, and asks the user to confirm. Returns the revision that the person has seen."""
-    found: Review = _call(file, "GET", "/tables/review", draft=draft)
+    found = _call(file, review_draft, ReviewRequest(draft=draft))
     with redirect_stdout(sys.stderr):
         print_response(found, False, output.print_review)
     _stop_if_blocked(found)
@@ -252,12 +268,20 @@ def _confirm(file: Path | None, draft: str, revision: int | None, question: str)
 
 
 def _decide(
-    verb: str, *, file: Path | None, as_json: bool, draft: str, revision: int | None, yes: bool = True, **fields: Any
+    verb: str,
+    handler: Handler[Any, TableOutcome],
+    *,
+    file: Path | None,
+    as_json: bool,
+    draft: str,
+    revision: int | None,
+    yes: bool = True,
+    **fields: Any,
 ) -> None:
     """Posts an action such as apply or reject for a draft, and prints the outcome. Asks first unless `yes`."""
     if not yes:
         revision = _confirm(file, draft, revision, f"{verb.capitalize()} this change?")
-    outcome: TableOutcome = _call(file, "POST", f"/tables/{verb}", **_name_draft(file, draft, revision), **fields)
+    outcome = _call(file, handler, _name_draft(file, draft, revision) | fields)
     _report_outcome(file, outcome, as_json)
 
 
@@ -266,9 +290,9 @@ def _report_outcome(file: Path | None, outcome: TableOutcome, as_json: bool) -> 
     if outcome["state"] == "applied" and not as_json:
         print_line("done: new messages use the new rows", err=True)
         with suppress(CommandError):  # the change is applied, also if no hint can be given
-            found: TableHistory = _call(file, "GET", "/tables/history", table=outcome["table"])
+            found = _call(file, show_history, HistoryRequest(table=outcome["table"]))
             output.print_question(found, outcome["change"])
-            left: Affected = _call(file, "GET", "/tables/affected", table=outcome["table"], change=outcome["change"])
+            left = _call(file, show_affected, AffectedRequest(table=outcome["table"], change=outcome["change"]))
             if left["held"] or left["outdated"]:
                 _suggest("replay", outcome["table"], outcome["change"], "--dry-run")
 
@@ -282,7 +306,7 @@ def _report_outcome(file: Path | None, outcome: TableOutcome, as_json: bool) -> 
 @_yes_option
 def apply(**options: Any) -> None:
     """Apply a draft, or send it for approval. Only its table changes."""
-    _decide("apply", **options)
+    _decide("apply", submit_draft, **options)
 
 
 @_subcommand("approve DRAFT")
@@ -292,7 +316,7 @@ def apply(**options: Any) -> None:
 @_yes_option
 def approve(**options: Any) -> None:
     """Approve the draft of another person. It is applied now, or at its time."""
-    _decide("approve", **options)
+    _decide("approve", approve_draft, **options)
 
 
 @_subcommand('reject DRAFT --why "wrong plant"')
@@ -301,7 +325,7 @@ def approve(**options: Any) -> None:
 @_revision_option
 def reject(**options: Any) -> None:
     """Send back or withdraw a draft that waits for approval or for its time."""
-    _decide("reject", **options)
+    _decide("reject", reject_draft, **options)
 
 
 @_subcommand("discard DRAFT")
@@ -309,7 +333,7 @@ def reject(**options: Any) -> None:
 @_revision_option
 def discard(**options: Any) -> None:
     """Delete a draft."""
-    _decide("discard", **options)
+    _decide("discard", discard_draft, **options)
 
 
 @_subcommand("merge DRAFT --prefer draft")
@@ -319,7 +343,7 @@ def discard(**options: Any) -> None:
 @_revision_option
 def merge(draft: str, revision: int | None, file: Path | None, as_json: bool, **fields: Any) -> None:
     """Combine a draft with the changes that were applied, or made in the file, since it began."""
-    response: Edited = _call(file, "POST", "/tables/merge", **fields, **_name_draft(file, draft, revision))
+    response = _call(file, merge_draft, cast(MergeRequest, {**fields, **_name_draft(file, draft, revision)}))
     _report_edit(response, as_json)
 
 
@@ -328,7 +352,7 @@ def merge(draft: str, revision: int | None, file: Path | None, as_json: bool, **
 @click.option("--limit", type=click.IntRange(1), help="The maximum number of changes to list.")
 def history(file: Path | None, as_json: bool, **fields: Any) -> None:
     """List the changes of a table, with who edited and who approved."""
-    response: TableHistory = _call(file, "GET", "/tables/history", **fields)
+    response = _call(file, show_history, cast(HistoryRequest, fields))
     print_response(response, as_json, output.print_history)
     if response["table"]["undecided"]:
         _suggest("restore", response["table"]["name"])
@@ -341,7 +365,7 @@ def history(file: Path | None, as_json: bool, **fields: Any) -> None:
 @click.option("--column", help="Undo only the cells of this column.")
 def undo(file: Path | None, as_json: bool, **fields: Any) -> None:
     """Make a draft that undoes a change in the history."""
-    response: Edited = _call(file, "POST", "/tables/undo", **fields)
+    response = _call(file, undo_change, cast(UndoRequest, fields))
     _report_edit(response, as_json)
 
 
@@ -358,7 +382,7 @@ _deployment_option = click.option(
 @_reason_option
 def restore(file: Path | None, as_json: bool, **fields: Any) -> None:
     """Restore the edits that a deployed file lacks. The other rows of the file stay."""
-    outcome: TableOutcome = _call(file, "POST", "/tables/restore", **fields)
+    outcome = _call(file, restore_changes, cast(DecisionRequest, fields))
     _report_outcome(file, outcome, as_json)
 
 
@@ -368,7 +392,7 @@ def restore(file: Path | None, as_json: bool, **fields: Any) -> None:
 @_reason_option
 def accept(file: Path | None, as_json: bool, **fields: Any) -> None:
     """Accept a deployed file, and give up the edits that it lacks."""
-    outcome: TableOutcome = _call(file, "POST", "/tables/accept", **fields)
+    outcome = _call(file, accept_file, cast(DecisionRequest, fields))
     _report_outcome(file, outcome, as_json)
 
 
@@ -377,13 +401,14 @@ def _follow_up(verb: str, file: Path | None, as_json: bool, dry_run: bool, reaso
     if dry_run:
         table = fields["table"]
         change = fields["change"]
-        response: Affected = _call(file, "GET", "/tables/affected", table=table, change=change)
+        response = _call(file, show_affected, AffectedRequest(table=table, change=change))
         print_response(response, as_json, output.print_affected)
         if not as_json and (response["held"] if verb == "replay" else response["outdated"]):
             seen = ("--seen", response["seen"]) if verb == "replay" else ()
             _suggest(verb, table, change, "--configuration", response["configuration"][:12], *seen)
     else:
-        finished: Finished = _call(file, "POST", f"/tables/{verb}", reason=reason, **fields)
+        handler = replay_affected if verb == "replay" else update_affected
+        finished = _call(file, handler, cast(ReplayAffectedRequest, {**fields, "reason": reason}))
         print_response(finished, as_json, output.print_finished)
         check_later(finished)
 

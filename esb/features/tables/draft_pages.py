@@ -6,21 +6,38 @@ They also show the draft's review, and apply, approve, reject, merge or discard 
 import base64
 from collections.abc import Mapping
 from functools import partial
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, cast
 
 import msgspec
 from aiohttp import web
 
+from esb.admin.endpoints.declarations import Handler
 from esb.admin.request_parsing import BadRequest
 from esb.features.page.page_part import Page
 from esb.features.page.page_request import ActionNotice, PageRequest, Refused
 from esb.features.page.time_fields import with_offset
+from esb.features.tables.applying import approve_draft, discard_draft, reject_draft, submit_draft
 from esb.features.tables.conditions import UNKNOWN_CELL
+from esb.features.tables.deciding import accept_file, restore_changes
+from esb.features.tables.editing import edit_table, merge_draft, undo_change
 from esb.features.tables.pages import ROWS_OF_PAGE, as_sentences, read_rows, refusal_notice, table_of, table_url
-from esb.features.tables.responses import DraftJson, Edited, MatchingRows, Review, Rows, TableJson, TableOutcome
+from esb.features.tables.requests import (
+    DecisionRequest,
+    DraftAction,
+    EditRequest,
+    MatchRequest,
+    ReviewRequest,
+    RowsRequest,
+    UndoRequest,
+)
+from esb.features.tables.responses import DraftJson, TableJson, TableOutcome
+from esb.features.tables.review import review_draft
+from esb.features.tables.views import match_rows, show_rows
 
 SHOWN_CHANGES: Final = 200
-_DECISIONS: Final = ("apply", "approve", "reject", "discard", "merge")
+_DECISIONS: Final[Mapping[str, Handler[Any, Any]]] = frozendict(
+    apply=submit_draft, approve=approve_draft, reject=reject_draft, discard=discard_draft, merge=merge_draft
+)
 
 _READ_ROWS: Final = 2 * ROWS_OF_PAGE
 """The script also knows the rows below its page: it inserts before them, and its rows can move there."""
@@ -97,7 +114,11 @@ async def save_cells(page_request: PageRequest) -> web.Response:
     edits = parse_field(form, "edits", list[dict[str, Any]])
     try:
         edited = await page_request.post(
-            Edited, "/tables/edit", table=table_of(page_request), **_basis_of(form), edits=edits, onto=form.get("onto")
+            edit_table,
+            cast(
+                EditRequest,
+                {"table": table_of(page_request), **_basis_of(form), "edits": edits, "onto": form.get("onto")},
+            ),
         )
     except Refused as error:
         return web.json_response({"title": str(error)}, status=error.status)
@@ -109,7 +130,7 @@ async def match_values(page_request: PageRequest) -> web.Response:
     values = parse_field(form, "values", dict[str, str])
     try:
         found = await page_request.post(
-            MatchingRows, "/tables/match", table=table_of(page_request), draft=form.get("draft"), values=values
+            match_rows, MatchRequest(table=table_of(page_request), draft=form.get("draft"), values=values)
         )
     except Refused as error:
         return web.json_response({"title": str(error)}, status=error.status)
@@ -127,13 +148,13 @@ async def upload(page_request: PageRequest) -> web.Response:
     content = base64.b64encode(file.content).decode()
     try:
         edited = await page_request.post(
-            Edited, "/tables/edit", table=table_of(page_request), **_basis_of(form), upload=content
+            edit_table, cast(EditRequest, {"table": table_of(page_request), **_basis_of(form), "upload": content})
         )
     except Refused as error:
         return page_request.redirect(table_url(page_request), refusal_notice(f"{file.filename} was not taken", error))
     draft = edited["draft"]
     if not any(draft["counts"].values()):
-        await page_request.post(TableOutcome, "/tables/discard", draft=draft["id"], revision=draft["revision"])
+        await page_request.post(discard_draft, DraftAction(draft=draft["id"], revision=draft["revision"]))
         return page_request.redirect(
             table_url(page_request), ActionNotice("info", f"{file.filename} changes no row of the table.")
         )
@@ -145,14 +166,14 @@ async def upload(page_request: PageRequest) -> web.Response:
 async def add_row(page_request: PageRequest) -> web.Response:
     """Puts a row that a message lacks into the person's draft. A second click adds no second row."""
     cells = parse_field(await page_request.form(), "cells", dict[str, str]) or {}
-    found = await page_request.get(Rows, "/tables/rows", table=table_of(page_request), limit=1)
+    found = await page_request.get(show_rows, RowsRequest(table=table_of(page_request), limit=1))
     cells = {column["name"]: UNKNOWN_CELL for column in found["columns"] if column["is_condition"]} | cells
     has_key = all(column["name"] in cells for column in found["columns"] if column["is_key"])
     table = found["table"]
     edit = {"op": "put" if has_key else "insert", "cells": cells}
     own = find_own_draft(page_request, table)
     basis = {"draft": own["id"], "revision": own["revision"]} if own else {}
-    edited = await page_request.post(Edited, "/tables/edit", table=table["name"], **basis, edits=[edit])
+    edited = await page_request.post(edit_table, cast(EditRequest, {"table": table["name"], **basis, "edits": [edit]}))
     text = "Fill in the new row. Its messages are released when the change is applied."
     if any(column["is_condition"] for column in found["columns"]):
         text += " The row matches only these exact values. Empty a condition to match any value."
@@ -169,12 +190,13 @@ async def undo(page_request: PageRequest) -> web.Response:
     part = parse_field(form, "part", dict[Literal["key", "column"], str]) or {}
     try:
         edited = await page_request.post(
-            Edited,
-            "/tables/undo",
-            table=table_of(page_request),
-            change=form.get("change"),
-            key=part.get("key"),
-            column=part.get("column"),
+            undo_change,
+            UndoRequest(
+                table=table_of(page_request),
+                change=form.get("change", ""),
+                key=part.get("key"),
+                column=part.get("column"),
+            ),
         )
     except Refused as error:
         return page_request.redirect(table_url(page_request, "history"), refusal_notice("Not undone", error))
@@ -194,7 +216,7 @@ async def show_review(page_request: PageRequest) -> web.Response:
 
 async def _render(page_request: PageRequest, draft: str, typed: Mapping[str, str], **values: Any) -> web.Response:
     try:
-        review = await page_request.get(Review, "/tables/review", draft=draft, limit=SHOWN_CHANGES)
+        review = await page_request.get(review_draft, ReviewRequest(draft=draft, limit=SHOWN_CHANGES))
     except Refused as error:
         return leave_ended_draft(page_request, error)
     return page_request.render("tables/review.html", **review, typed=typed, **values)
@@ -217,7 +239,7 @@ async def decide(decision: str, page_request: PageRequest) -> web.Response:
     elif decision == "merge":
         fields |= {"prefer": form.get("prefer"), "against": form.get("against")}
     try:
-        outcome = await page_request.post(TableOutcome, f"/tables/{decision}", **fields)
+        outcome = await page_request.post(_DECISIONS[decision], fields)
     except Refused as error:
         notice = refusal_notice("Nothing was done", error)
         return await _render(page_request, draft, form, notice=notice, http_status=error.status)
@@ -229,13 +251,11 @@ async def decide(decision: str, page_request: PageRequest) -> web.Response:
     return _show_outcome(page_request, outcome)
 
 
-async def decide_deployment(decision: str, page_request: PageRequest) -> web.Response:
+async def decide_deployment(handler: Handler[DecisionRequest, TableOutcome], page_request: PageRequest) -> web.Response:
     """Restores the edits that a deployed file lacks, or accepts the file, and shows the outcome."""
     seen = (await page_request.form()).get("deployment")
     try:
-        outcome = await page_request.post(
-            TableOutcome, f"/tables/{decision}", table=table_of(page_request), deployment=seen
-        )
+        outcome = await page_request.post(handler, DecisionRequest(table=table_of(page_request), deployment=seen))
     except Refused as error:
         return page_request.redirect(table_url(page_request, "history"), refusal_notice("Nothing was done", error))
     return _show_outcome(page_request, outcome)
@@ -263,8 +283,8 @@ PAGES: Final = (
     Page("POST", "/ui/tables/{name}/upload", upload),
     Page("POST", "/ui/tables/{name}/add", add_row),
     Page("POST", "/ui/tables/{name}/undo", undo),
-    Page("POST", "/ui/tables/{name}/restore", partial(decide_deployment, "restore")),
-    Page("POST", "/ui/tables/{name}/accept", partial(decide_deployment, "accept")),
+    Page("POST", "/ui/tables/{name}/restore", partial(decide_deployment, restore_changes)),
+    Page("POST", "/ui/tables/{name}/accept", partial(decide_deployment, accept_file)),
     Page("GET", "/ui/tables/{name}/review", show_review),
     *(Page("POST", f"/ui/tables/{{name}}/{decision}", partial(decide, decision)) for decision in _DECISIONS),
 )

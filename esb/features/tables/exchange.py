@@ -13,7 +13,7 @@ from esb.admin.api.members import Members
 from esb.admin.api.merge_responses import Replies
 from esb.admin.changes.approvals import ChangeState
 from esb.admin.control_bus import ControlBus
-from esb.admin.endpoints import find_endpoint
+from esb.admin.endpoints import endpoint_of
 from esb.admin.endpoints.declarations import NO_PREVIEW, post
 from esb.admin.messages.past_configs import running_replanner
 from esb.admin.request_parsing import BadRequest
@@ -86,9 +86,7 @@ async def exchange(control: ControlBus, offers: Sequence[str] = ()) -> Replies:
     It sends `offers`, and adopts the changes that they have and this store lacks.
     """
     newest = {name: repr(change.at) for name, change in (await control.query(history.read_newest)).items()}
-    replies = await Members(control).ask(
-        find_endpoint("POST", "/tables/exchange"), {"newest": newest, "offers": offers}
-    )
+    replies = await Members(control).ask(endpoint_of(answer_exchange), {"newest": newest, "offers": offers})
     await _adopt_all(control, [offer for response in replies.answers.values() for offer in response["offers"]])
     return replies
 

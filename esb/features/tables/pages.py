@@ -3,7 +3,7 @@
 import base64
 import json
 from collections.abc import Sequence
-from typing import Final, Literal
+from typing import Final, Literal, cast
 from urllib.parse import quote
 
 from aiohttp import web
@@ -15,19 +15,27 @@ from esb.features.page.page_part import Correction, Page
 from esb.features.page.page_request import ActionNotice, MenuCount, MenuEntry, PageRequest, Refused, RenderedSection
 from esb.features.page.rendering import url
 from esb.features.replay.again_pages import AgainSelection, with_refresh
+from esb.features.tables import aftermath, views
+from esb.features.tables.aftermath import replay_affected, update_affected
+from esb.features.tables.delivered import preview_after_change, process_after_change
+from esb.features.tables.held_items import list_missing
 from esb.features.tables.history import MAX_CONTENTS
 from esb.features.tables.replaced_rows import replaced_rows_since
+from esb.features.tables.requests import (
+    AffectedRequest,
+    DownloadRequest,
+    HistoryRequest,
+    MissingRequest,
+    ReplayAffectedRequest,
+    RowsRequest,
+    UpdateAffectedRequest,
+)
 from esb.features.tables.responses import (
-    Affected,
-    Download,
-    Finished,
     MissingRow,
-    MissingRows,
     Rows,
-    TableHistory,
-    TableList,
     replay_prefix,
 )
+from esb.features.tables.views import download_table, show_rows
 
 ROWS_OF_PAGE: Final = 50
 CHANGES_OF_PAGE: Final = 20
@@ -62,17 +70,17 @@ async def read_rows(page_request: PageRequest, draft: str = "", limit: int = ROW
     query = page_request.request.query
     fields = {"table": table_of(page_request), "draft": draft, "q": query.get("q"), "only": draft and query.get("only")}
     wanted = parse_paging(query.get("rows", ""), MAX_LINES, ROWS_OF_PAGE)
-    found = await page_request.get(Rows, "/tables/rows", **fields, offset=wanted.start, limit=limit)
+    found = await page_request.get(show_rows, cast(RowsRequest, {**fields, "offset": wanted.start, "limit": limit}))
     paging = parse_paging(str(wanted.number), found["found"], ROWS_OF_PAGE)
     if paging.number != wanted.number:
-        found = await page_request.get(Rows, "/tables/rows", **fields, offset=paging.start, limit=limit)
+        found = await page_request.get(show_rows, cast(RowsRequest, {**fields, "offset": paging.start, "limit": limit}))
     return found, paging
 
 
 async def read_missing_rows(page_request: PageRequest, **selection: str) -> list[MissingRow]:
     """Returns the rows that held messages lack, or [] on a refusal, so that the page is still shown."""
     try:
-        return list((await page_request.get(MissingRows, "/tables/missing", **selection))["missing"])
+        return list((await page_request.get(list_missing, cast(MissingRequest, selection)))["missing"])
     except Refused:
         return []
 
@@ -110,7 +118,7 @@ async def show_missing_of_causes(page_request: PageRequest, kind: str, groups: S
 async def _list_tables_of_route(page_request: PageRequest, route: str) -> list[str]:
     """The route's table files that the person may read; none when they cannot be listed."""
     try:
-        tables = (await page_request.get(TableList, "/tables"))["tables"]
+        tables = (await page_request.get(views.list_tables))["tables"]
     except Refused:
         return []
     return [item["name"] for item in tables if route in item["routes"] and item["file"] and item["may_read"]]
@@ -129,7 +137,7 @@ async def link_tables_of_route(page_request: PageRequest, route: str) -> dict[st
 
 async def list_tables(page_request: PageRequest) -> web.Response:
     tables = sorted(
-        (await page_request.get(TableList, "/tables"))["tables"],
+        (await page_request.get(views.list_tables))["tables"],
         key=lambda item: (not item["drafts"], not item["may_edit"]),
     )
     wanted = page_request.request.query.get("q", "").strip().casefold()
@@ -148,9 +156,9 @@ async def show_table(page_request: PageRequest) -> web.Response:
 
 async def download(page_request: PageRequest) -> web.Response:
     query = page_request.request.query
-    wanted = "xlsx" if query.get("format") == "xlsx" else "csv"
+    wanted: Literal["xlsx", "csv"] = "xlsx" if query.get("format") == "xlsx" else "csv"
     file = await page_request.get(
-        Download, "/tables/download", table=table_of(page_request), format=wanted, draft=query.get("draft")
+        download_table, DownloadRequest(table=table_of(page_request), format=wanted, draft=query.get("draft"))
     )
     disposition = f"attachment; filename*=UTF-8''{quote(file['name'], safe='')}"
     headers = {"Content-Type": file["media"], "Content-Disposition": disposition}
@@ -159,7 +167,9 @@ async def download(page_request: PageRequest) -> web.Response:
 
 async def show_history(page_request: PageRequest) -> web.Response:
     paging = parse_paging(page_request.request.query.get("changes", ""), MAX_LINES, CHANGES_OF_PAGE)
-    found = await page_request.get(TableHistory, "/tables/history", table=table_of(page_request), limit=paging.end + 1)
+    found = await page_request.get(
+        views.show_history, HistoryRequest(table=table_of(page_request), limit=paging.end + 1)
+    )
     return page_request.render("tables/history.html", **found, paging=paging)
 
 
@@ -168,11 +178,13 @@ async def show_affected(page_request: PageRequest) -> web.Response:
 
     Delivered messages are compared only on request, or after an undo.
     """
-    found = await page_request.get(TableHistory, "/tables/history", table=table_of(page_request), limit=MAX_CONTENTS)
+    found = await page_request.get(views.show_history, HistoryRequest(table=table_of(page_request), limit=MAX_CONTENTS))
     if not found["history"]:
         return page_request.redirect(table_url(page_request, "history"))
     change = page_request.request.query.get("change") or found["history"][0]["id"]
-    affected = await page_request.get(Affected, "/tables/affected", table=table_of(page_request), change=change)
+    affected = await page_request.get(
+        aftermath.show_affected, AffectedRequest(table=table_of(page_request), change=change)
+    )
     table = found["table"]
     delivered = RenderedSection("")
     may_act = table["may_edit"] or table["may_approve"] or page_request.principal.has_role("operator")
@@ -205,7 +217,8 @@ def _includes_earlier(page_request: PageRequest) -> bool:
 
 def _select_messages(page_request: PageRequest, change: str) -> AgainSelection:
     return AgainSelection(
-        endpoint="/tables/process-again",
+        previewer=preview_after_change,
+        starter=process_after_change,
         fields={"table": table_of(page_request), "change": change, "earlier": "1"},  # the page shows and gives the time
         address=table_url(page_request, "messages"),
         query={"change": change, "earlier": "1"}
@@ -228,18 +241,18 @@ async def finish_change(page_request: PageRequest) -> web.Response:
     if "again" in form:
         change = _change_in_address(page_request)
         return await _select_messages(page_request, change).start(page_request, replay_prefix(change))
-    path = "/tables/replay" if "replay" in form else "/tables/update"
-    bound = ("configuration", "seen") if "replay" in form else ("configuration",)
     change = form.get("change", "")
+    request = UpdateAffectedRequest(
+        table=table_of(page_request),
+        change=change,
+        reason=form.get("reason", ""),
+        configuration=form.get("configuration"),
+    )
     try:
-        done = await page_request.post(
-            Finished,
-            path,
-            table=table_of(page_request),
-            change=change,
-            reason=form.get("reason"),
-            **{name: form[name] for name in bound if name in form},
-        )
+        if "replay" in form:
+            done = await page_request.post(replay_affected, ReplayAffectedRequest(**request, seen=form.get("seen")))
+        else:
+            done = await page_request.post(update_affected, request)
         tone: Literal["info", "ok"] = "info" if "replay" in form else "ok"  # a replay has only begun
         notice = ActionNotice(
             tone if done["count"] else "attention", as_sentences(done["notes"]) or "Nothing was left."

@@ -28,14 +28,14 @@ class MatchRequest(TableRequest):
     """
 
     values: dict[str, str]
-    draft: NotRequired[str]
+    draft: NotRequired[str | None]
 
 
 class DownloadRequest(TableRequest, total=False):
     """A request to download a table or a draft. The format "file" is the table's own file, byte for byte."""
 
     format: Literal["csv", "xlsx", "file"]
-    draft: str
+    draft: str | None
 
 
 class EditRequest(TableRequest, total=False):
@@ -102,7 +102,7 @@ class DecisionRequest(TableRequest, total=False):
     `deployment` is that field of the table, as the caller has seen it.
     """
 
-    deployment: str
+    deployment: str | None
     reason: str
 
 
@@ -126,8 +126,8 @@ class UndoRequest(ChangeRequest, total=False):
     With `key` only that row is taken back, with `column` only the cells of that column.
     """
 
-    key: str
-    column: str
+    key: str | None
+    column: str | None
 
 
 class ChangeAction(ChangeRequest, total=False):
@@ -139,7 +139,7 @@ class ChangeAction(ChangeRequest, total=False):
 class UpdateAffectedRequest(ChangeAction, total=False):
     """A request to update the waiting deliveries that a change alters. `configuration` is from `/tables/affected`."""
 
-    configuration: str
+    configuration: str | None
 
 
 class ReplayAffectedRequest(UpdateAffectedRequest, Seeing):

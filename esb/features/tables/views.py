@@ -11,7 +11,7 @@ import msgspec
 from esb.admin.api.members import Members
 from esb.admin.api.merge_rules import Latest
 from esb.admin.control_bus import ControlBus
-from esb.admin.endpoints import find_endpoint
+from esb.admin.endpoints import endpoint_of
 from esb.admin.endpoints.declarations import NO_PREVIEW, get, post
 from esb.admin.request_parsing import BadRequest, parse_limit
 from esb.admin.request_types import ActingUser
@@ -117,8 +117,8 @@ async def list_tables(control: ControlBus, request: ActingUser) -> TableList:
 async def _open_rows(
     control: ControlBus, request: RowsRequest | MatchRequest | DownloadRequest
 ) -> tuple[Table, TableDraft | None, DraftRows]:
-    if request.get("draft"):
-        table, draft = await open_draft(control, request, request["draft"])
+    if name := request.get("draft"):
+        table, draft = await open_draft(control, request, name)
         return table, draft, await read_rows(control, table, draft)
     table = await rights.open_table(control, request, request["table"])
     return table, None, DraftRows(table.columns, table.rows, table.rows, 0)
@@ -191,7 +191,7 @@ async def _add_uses(control: ControlBus, table: Table, rows: Sequence[RowJson]) 
         keys = [table.use_key(use, row["id"], row["cells"]) for row in rows]
         section = table.config.names.stored_part(f"{use.place[0]}.{use.place[1]}")
         request: UseRequest = {"table": section, "keys": keys}
-        others = await Members(control).ask(find_endpoint("POST", "/tables/uses"), request)
+        others = await Members(control).ask(endpoint_of(count_uses), request)
         for response in (await count_uses(control, request), *others.answers.values()):
             for key, row in zip(keys, rows, strict=True):
                 if found := response["uses"].get(key):

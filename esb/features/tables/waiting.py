@@ -11,6 +11,8 @@ from esb.features.tables.table import Table
 
 
 async def list_waiting(control: ControlBus) -> list[WaitingDraft]:
+    if control.bus is None:
+        return []
     drafts = [draft for draft in await read_drafts(control) if draft.state == "submitted"]
     tables = await read_catalog(control) if drafts else {}
     return [_describe(draft, tables[draft.table]) for draft in drafts if draft.table in tables]

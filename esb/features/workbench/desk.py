@@ -109,7 +109,7 @@ class Desk:
         route = request.get("route", "")
         if route and not NAME_PATTERN.fullmatch(route):
             raise BadRequest("the name of a route has a-z 0-9 _ -, at most 48, and begins with a-z or 0-9")
-        work = await asyncio.to_thread(self._cut, texts, route, request.get("file", ""))
+        work = await asyncio.to_thread(self._cut, texts, route, request.get("file") or "")
         if route in work["routes"] and not request.get("withhold"):
             work["samples"] = await self._run("tests", texts, {"route": route, "file": work["file"]})
         return work

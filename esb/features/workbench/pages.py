@@ -1,19 +1,21 @@
 """The page of the workbench, and the samples that it takes from stored messages."""
 
 import base64
-from typing import Final
+from typing import Final, cast
 
 from aiohttp import web
 
 from esb.admin.access.redactor import UNREADABLE
 from esb.admin.api.http_api import json_response
 from esb.admin.api.problem_responses import problem
-from esb.admin.messages.message_view import MessageWithBody
+from esb.admin.messages.message_view import MessageWithBody, show_message
+from esb.admin.request_types import MessageRequest
 from esb.admin.serializers import body_bytes
 from esb.features.page.page_part import Page, PagePart
 from esb.features.page.page_request import MenuEntry, PageRequest, Refused
+from esb.features.workbench.endpoints import open_work
 from esb.features.workbench.function_help import list_functions
-from esb.features.workbench.requests import OpenedWork, SampleJson
+from esb.features.workbench.requests import OpenRequest, SampleJson
 from esb.features.workbench.trial.job import MAX_SAMPLE_BYTES, describe_oversize
 
 HOME: Final = "/ui/workbench"
@@ -22,9 +24,7 @@ HOME: Final = "/ui/workbench"
 async def show_workbench(page_request: PageRequest, frame: str = "layout.html") -> web.Response:
     """The workbench of a route; without one, the choice of the route. `frame` is the template around it."""
     route = page_request.request.query.get("route", "").strip()
-    work = await page_request.post(
-        OpenedWork, "/workbench/open", route=route, file=page_request.request.query.get("file")
-    )
+    work = await page_request.post(open_work, OpenRequest(route=route, file=page_request.request.query.get("file")))
     template = "workbench/bench.html" if route else "workbench/start.html"
     return page_request.render(template, frame=frame, work=work, functions=list_functions())
 
@@ -56,7 +56,9 @@ async def take_message(page_request: PageRequest) -> web.Response:
 
 
 async def _read_message(page_request: PageRequest, id: str) -> MessageWithBody:
-    return await page_request.get(MessageWithBody, "/messages/{id}", id=id, body="1", cut=MAX_SAMPLE_BYTES)
+    return cast(
+        MessageWithBody, await page_request.get(show_message, MessageRequest(id=id, body="1", cut=MAX_SAMPLE_BYTES))
+    )
 
 
 def _refuse(status: int, text: str) -> web.Response:

@@ -9,7 +9,7 @@ class OpenRequest(Withholding, total=False):
     """A request to open a route in the workbench. `file` chooses among the files with its sections."""
 
     route: str
-    file: str
+    file: str | None
 
 
 class WorkRequest(TypedDict, total=False):

@@ -15,7 +15,8 @@ from msgspec.structs import replace
 
 from esb.admin.api.addresses import page_address
 from esb.admin.changes.file_watcher import watch_files
-from esb.admin.endpoints import find_endpoint
+from esb.admin.endpoints import endpoint_of
+from esb.admin.monitoring.status import read_status
 from esb.admin.plain_values import to_plain
 from esb.admin.store.data_folder import worker_folder
 from esb.cli.cli_part import esb_cli
@@ -71,7 +72,7 @@ async def _promote_canaries(workers: WorkersClient) -> None:
 
 async def _read_status(workers: WorkersClient) -> BusStatus:
     """The merged status of the workers. Raises Busy when none of them responds."""
-    code, response = await workers.request(find_endpoint("GET", "/status"), {})
+    code, response = await workers.request(endpoint_of(read_status), {})
     if code != 200:
         raise Busy(response["title"])
     status: BusStatus = to_plain(response)

@@ -16,6 +16,7 @@ from support.servers.slapd import BASE, Slapd, entry, running_slapd
 from support.users import SECTIONS
 
 from esb import Caller, Credentials
+from esb.admin.monitoring.status import read_status
 from esb.auth.auths import open_auth
 from esb.cli.client import call_http
 from esb.config.loader import load
@@ -244,7 +245,7 @@ async def test_the_form_the_api_and_a_command_give_the_role_of_a_nested_group(
         monkeypatch.setenv("ESB_PASSWORD", PASSWORD)
         remote = text + f'[bus]\nadmin = "{bus.url.removeprefix("http://")}"'
         config = load(write_config(tmp_path / "other", remote, {}), load_plugins())
-        assert (await call_http(config, "GET", "/status", {}))["running"]
+        assert (await call_http(config, read_status))["running"]
 
 
 @pytest.mark.slow

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import aiohttp
 import pytest
@@ -15,6 +15,9 @@ from support.users import SECTIONS, bearer
 from support.waiting import until
 from yarl import URL
 
+from esb.admin.monitoring.status import read_status
+from esb.admin.operation.pauses import pause
+from esb.admin.request_types import PauseRequest
 from esb.cli.client import call_http
 from esb.cli.connection import ApiError
 from esb.config.loader import load
@@ -310,10 +313,12 @@ async def test_with_workers_a_browser_and_a_command_have_the_rights_of_their_gro
 
         elsewhere = load(write_config(tmp_path / "other", text, {}), load_plugins())
         monkeypatch.setenv("ESB_USER_KEY", provider.token(**provider.person))
-        assert (await call_http(elsewhere, "POST", "/pause", {**PAUSE, "name": "shop"}))["paused"] == "route shop"
+        assert (await call_http(elsewhere, pause, cast(PauseRequest, {**PAUSE, "name": "shop"})))[
+            "paused"
+        ] == "route shop"
         with pytest.raises(ApiError, match='the right "pause"'):
-            await call_http(elsewhere, "POST", "/pause", PAUSE)
-        routes = (await call_http(elsewhere, "GET", "/status", {}))["routes"]
+            await call_http(elsewhere, pause, PAUSE)
+        routes = (await call_http(elsewhere, read_status))["routes"]
         assert [(item["name"], item["paused"]) for item in routes] == [("shop", "test")]
     finally:
         assert await asyncio.to_thread(running.stop) == 0

@@ -18,6 +18,9 @@ from support.waiting import until
 
 from esb.admin.api.http_api import serve_api
 from esb.admin.monitoring.metrics import Metrics
+from esb.admin.monitoring.status import read_status
+from esb.admin.operation.targets import retry_now
+from esb.admin.request_types import TargetAction
 from esb.cli import esb
 from esb.cli.client import call_http
 from esb.cli.connection import ApiError
@@ -95,9 +98,9 @@ async def test_a_command_uses_tls_and_a_personal_key_and_a_wrong_certificate_sto
     monkeypatch.setenv("ESB_USER_KEY", key_of("vera"))
     async with open_config_harness(config, registry, tmp_path) as harness:
         async with serve_api(harness.bus, Metrics()):
-            assert (await call_http(elsewhere, "GET", "/status", {}))["running"]
+            assert (await call_http(elsewhere, read_status))["running"]
             with pytest.raises(ApiError, match="needs the role operator"):
-                await call_http(elsewhere, "POST", "/now", {"target": "erp"})
+                await call_http(elsewhere, retry_now, TargetAction(target="erp"))
         server.key.write_text("no key")
         with pytest.raises(ConfigError, match="E731"):
             async with serve_api(harness.bus, Metrics()):

@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner
 from support.interchanges import control, problems, ship, shipping
 
-from esb.admin.endpoints import find_endpoint
+from esb.admin.endpoints import endpoint_of
 from esb.cli import esb
 from esb.features.counters import commands
 from esb.testing.harness import open_harness
@@ -28,9 +28,9 @@ async def test_an_interchange_that_becomes_overdue_during_the_question_stays_ope
     loop = asyncio.get_running_loop()
     async with open_harness(shipping('acknowledged_within = "1h"')) as bus:
 
-        def call_api(file: None, method: str, path: str, fields: dict[str, Any]) -> Any:
+        def call_api(file: None, handler: Any, fields: dict[str, Any]) -> Any:
             given = {name: value for name, value in fields.items() if value}
-            request = find_endpoint(method, path).run(control(bus), given)
+            request = endpoint_of(handler).run(control(bus), given)
             return asyncio.run_coroutine_threadsafe(request, loop).result()
 
         def confirm(question: str, err: bool) -> bool:

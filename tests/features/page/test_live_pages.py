@@ -13,7 +13,7 @@ from aiohttp.test_utils import TestClient, TestServer
 from esb.admin.access.rights import FIND_PRINCIPAL, Principal
 from esb.admin.api.http_api import Site
 from esb.admin.endpoints import Endpoint
-from esb.admin.monitoring.bus_status import BusStatus
+from esb.admin.monitoring.status import read_status
 from esb.features.page import live
 from esb.features.page.page_part import Page
 from esb.features.page.page_request import PageRequest
@@ -39,7 +39,7 @@ class Room:
         return self.response
 
     async def _view(self, page_request: PageRequest) -> web.Response:
-        status = await page_request.get(BusStatus, "/status")
+        status = await page_request.get(read_status)
         return web.Response(text=f"{page_request.principal.name} sees\n{status['waiting']}")
 
     async def _serve(self, request: web.Request) -> web.StreamResponse:

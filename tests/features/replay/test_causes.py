@@ -21,7 +21,9 @@ from esb.admin.changes import applying
 from esb.admin.messages.past_configs import LoadedConfig
 from esb.cli.client import call_api
 from esb.features.replay.again import causes, command
+from esb.features.replay.again.handlers import process_again
 from esb.features.replay.again.report import list_choices
+from esb.features.replay.requests import ProcessAgainRequest
 
 pytestmark = pytest.mark.slow
 
@@ -193,8 +195,8 @@ def test_a_replay_repeats_nothing_for_a_moved_rate_until_it_is_chosen(
         asyncio.run(until(lambda: bus.json(*again, "--diff")["ready"] == 3))
         (tmp_path / "routes.toml").write_text(RATES.replace("WRONG", "A1"))
         assert bus.call("apply", "--yes").exit_code == 0
-        fields = {"route": "orders", "name": "api"}
-        assert call_api(tmp_path / "routes.toml", "POST", "/process-again", fields)["warnings"]
+        fields = ProcessAgainRequest(route="orders", name="api")
+        assert call_api(tmp_path / "routes.toml", process_again, fields)["warnings"]
         refused = bus.call(*again)
         assert (refused.exit_code, arrived()) == (1, [1, 2, 3])
         assert "lookup rates" in refused.output

@@ -5,11 +5,12 @@ import shlex
 from collections.abc import Mapping, Sequence
 from datetime import datetime
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, cast
 
 import click
 
 from esb.admin.api.merge_rules import gaps_of
+from esb.admin.endpoints.declarations import Handler
 from esb.cli.bus_config import find_bus
 from esb.cli.client import call_api
 from esb.cli.connection import BusConfig
@@ -32,8 +33,11 @@ from esb.features.replay.again.report import (
 from esb.features.replay.commands import follow_replay, has_interrupted, print_progress
 from esb.features.replay.defaults import ReplayOptions
 from esb.redaction import printable
-lazy from esb.admin.messages.message_view import MessageList
-lazy from esb.features.replay.handlers import ReplayJson, ReplayStarted
+lazy from esb.admin.messages.message_view import list_messages
+lazy from esb.admin.request_types import MessagesRequest
+lazy from esb.features.replay.again.handlers import preview_again, process_again
+lazy from esb.features.replay.handlers import ReplayJson
+lazy from esb.features.replay.requests import ProcessAgainRequest
 
 MAX_SHOWN: Final = 20
 MAX_IN_JSON: Final = 10_000
@@ -52,7 +56,7 @@ def run_again(
     selection = _read_selection(config, which)
     fields = {**selection, "overwrite": "1" if options.overwrite else None, "causes": list(options.causes)}
     limit = shown_limit(as_json)
-    preview = read_preview(config, fields, limit)
+    preview = read_preview(config, fields, limit, preview_again)
     if which["name"] and not preview["compared"]:
         raise CommandError(f"no selected message has the ID or the key {printable(which['name'])}", 1)
     choices = [] if which["name"] or options.causes else list_choices(preview)
@@ -66,7 +70,7 @@ def run_again(
         selection.update(causes=chosen, declined=declined)
         fields.update(selection)
     if asks or declines:
-        preview = read_preview(config, {**fields, "last": preview["last"]}, limit)
+        preview = read_preview(config, {**fields, "last": preview["last"]}, limit, preview_again)
     for name in sorted(set(chosen) - {cause["name"] for cause in preview.get("causes", ())}):
         print_line(f"! no finding has the cause {name}", err=True)
     command = " ".join([command, *(f"--cause {shlex.quote(name)}" for name in chosen)])
@@ -76,7 +80,7 @@ def run_again(
     hint = command if options.diff and preview["ready"] else "esb status"
     run = None if options.diff else _send(config, selection, preview, options)
     if wrong is not None:
-        _write_list(wrong, read_preview(config, {**fields, "only": "wrong"}, None))
+        _write_list(wrong, read_preview(config, {**fields, "only": "wrong"}, None, preview_again))
     print_with_next({**preview, "next": hint, "replay": run}, as_json, lambda _: print_progress(run) if run else None)
     if run is not None and (run["phase"] != "done" or run["note"]):
         raise CommandError(f"not everything was sent. To continue: {command}", 1)
@@ -109,8 +113,8 @@ def _read_selection(config: BusConfig, which: Mapping[str, Any]) -> dict[str, An
     name = selection.pop("name", None)
     if name is None:
         return selection
-    fields = {"key": name, "limit": MAX_KEYED + 1, "since": selection.get("since")}
-    found: MessageList = call_api(config, "GET", "/messages", fields, local=False)
+    fields = MessagesRequest(key=name, limit=MAX_KEYED + 1, since=selection.get("since"))
+    found = call_api(config, list_messages, fields, local=False)
     ids = [message["id"] for message in found["messages"]]
     if len(ids) > MAX_KEYED:
         raise CommandError(f"more than {MAX_KEYED} messages have this key. Add --since, or select their route", 2)
@@ -123,14 +127,14 @@ def shown_limit(as_json: bool) -> int:
 
 
 def read_preview(
-    config: BusConfig, fields: Mapping[str, Any], limit: int | None, endpoint: str = "/process-again"
+    config: BusConfig, fields: Mapping[str, Any], limit: int | None, handler: Handler[Any, AgainPreview]
 ) -> AgainPreview:
     """Reads all pages of a preview, and joins them."""
     fields = {**fields, "limit": limit}
-    preview: AgainPreview = call_api(config, "GET", endpoint, fields, local=False)
+    preview = call_api(config, handler, fields, local=False)
     while preview["after"]:
         print_line(f"{preview['compared']} compared so far", err=True)
-        more: AgainPreview = call_api(config, "GET", endpoint, {**fields, "after": preview["after"]}, local=False)
+        more = call_api(config, handler, {**fields, "after": preview["after"]}, local=False)
         preview = add_preview(preview, more, limit)
     return preview
 
@@ -159,7 +163,7 @@ def _send(
     if preview["ready"] and os.isatty(0) and not click.confirm("Send what is different or missing?", err=True):
         raise CommandError("nothing was sent", 1)
     fields = {**selection, **bind_to_preview(preview), **options.start_fields()}
-    started: ReplayStarted = call_api(config, "POST", "/process-again", fields, local=False)
+    started = call_api(config, process_again, cast(ProcessAgainRequest, fields), local=False)
     return follow_replay(config, started["name"]) if preview["ready"] else None
 
 

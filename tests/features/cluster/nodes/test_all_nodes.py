@@ -19,7 +19,7 @@ from support.waiting import until
 
 from esb.admin.api.members import call_worker
 from esb.cli import esb
-from esb.cli.client import call_api
+from esb.cli.client import call_path
 from esb.config.loader import load
 
 CONFIG = """
@@ -114,9 +114,9 @@ def interfere(patch: pytest.MonkeyPatch, fault: Callable[[], None], *, before_dr
     def call(config: Any, method: str, path: str, fields: Any = None, **options: Any) -> Any:
         if faults and method == "POST" and fields.get("dry", False) == before_dry_run:
             faults.pop()()
-        return call_api(config, method, path, fields, **options)
+        return call_path(config, method, path, fields, **options)
 
-    patch.setattr("esb.cli.changes.all_nodes.call_api", call)
+    patch.setattr("esb.cli.changes.all_nodes.call_path", call)
 
 
 async def test_no_node_changes_unless_all_can_and_a_half_change_can_be_completed(
