@@ -197,7 +197,7 @@ class Replanner:
                     listener=listener,
                 )
                 new = plan.message
-                key = plan.key and plan.key.text
+                key = plan.key.text if plan.key else None
         except Invalid as refusal:
             return ReplanResult(row.route, "refused", f"{refusal.status} {describe(refusal)}", refusal=refusal.code)
         recorded = {answer.about: answer for step in row.answers.values() for answer in step.values()}
@@ -293,7 +293,7 @@ class _Continuation(Struct, frozen=True):
         the listener.
         """
         quiet = replace(self, listener=None, each=None)
-        return [quiet.result(item, item.once and item.once.text, item.body.data or b"") for item in made]
+        return [quiet.result(item, item.once.text if item.once else None, item.body.data or b"") for item in made]
 
     def _continue_requests(
         self, new: NewMessage, key: str | None, data: bytes, row: OpenMessage | None
