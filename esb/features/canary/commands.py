@@ -79,7 +79,7 @@ def _decision_command(word: str, handler: Handler[Any, CanaryState], example: st
     @json_option
     @click.option("--why", "--reason", "why", help="The reason, which the audit log records.")
     def decide(file: Path | None, as_json: bool, why: str | None, **seen: str | None) -> None:
-        response = call_api(file, handler, {"reason": why, **seen}, local=False)
+        response: CanaryState = call_api(file, handler, {"reason": why, **seen}, local=False)
         print_response(
             response, as_json, lambda result: print_line(f"configuration {result['table'][:12]}: {result['state']}")
         )

@@ -44,6 +44,7 @@ lazy from esb.features.tables.requests import (
 )
 lazy from esb.features.tables.responses import (
     Edited,
+    Finished,
     Review,
     TableOutcome,
 )
@@ -408,7 +409,7 @@ def _follow_up(verb: str, file: Path | None, as_json: bool, dry_run: bool, reaso
             _suggest(verb, table, change, "--configuration", response["configuration"][:12], *seen)
     else:
         handler = replay_affected if verb == "replay" else update_affected
-        finished = _call(file, handler, cast(ReplayAffectedRequest, {**fields, "reason": reason}))
+        finished: Finished = _call(file, handler, cast(ReplayAffectedRequest, {**fields, "reason": reason}))
         print_response(finished, as_json, output.print_finished)
         check_later(finished)
 

@@ -19,6 +19,8 @@ from support.promised_fields.json_fields import (
 from support.source_rules import read_source, walk_statements
 
 _PRINTERS = ("print_json", "print_response", "print_with_next")
+_CALLERS = ("call_api", "read_message", "_call")
+"""These functions return the response of the handler that is their second argument."""
 _CONVERTERS = ("to_builtins", "msgspec.to_builtins", "msgspec.structs.asdict")
 """The result of these functions is written as their argument is."""
 
@@ -123,7 +125,7 @@ class Scope:
             return self.find_type(call.args[0])
         if name in ("list", "sorted", "reversed"):
             return list[self._type_of_items(call.args[0])]
-        function = self.evaluate(call.func)
+        function = self.evaluate(call.args[1] if name in _CALLERS else call.func)
         kind = function if isinstance(function, type) else _read_result(function)
         if kind is Any:
             raise self._unknown(call)
