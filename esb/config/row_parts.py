@@ -9,16 +9,13 @@ from esb.config.specs.targets import TargetSpec
 def list_part_targets(config: Config, route: RouteSpec) -> frozenset[str]:
     """Returns the names of the targets that get the rows of this route's split in parts of many.
 
-    A row that has any other effect than deliveries to them stays alone. Parts are faster than `keep = "undelivered"`,
-    so they replace it if all recipients take them.
+    A row that has any other effect than deliveries to them stays alone.
     """
     split = find_split(route)
-    if split is None or part_size(route) == 1 or _needs_single_rows(config, route):
+    if split is None or part_size(route) == 1 or _needs_single_rows(config, route) or split.options.keep != "all":
         return frozenset()
     targets = [config.targets[to.target] for to in route.recipients if to.target and to.target in config.targets]
-    names = frozenset(target.name for target in targets if target.takes_parts and not _parks(config, route, target))
-    has_single_rows = any(to.target not in names for to in route.recipients)
-    return frozenset() if has_single_rows and split.options.keep != "all" else names
+    return frozenset(target.name for target in targets if target.takes_parts and not _parks(config, route, target))
 
 
 def _needs_single_rows(config: Config, route: RouteSpec) -> bool:

@@ -21,7 +21,7 @@ REFUSED = (5, 6, 30)
 WAYS = {
     "parts": 'do = [{ read = "csv" }, { split = "rows" }]\nto = ["ledger"]',
     "single rows": 'do = [{ read = "csv" }, { split = "rows", size = 1 }]\nto = ["ledger"]',
-    "counted rows": 'do = [{ read = "csv" }, { split = "rows", size = 1, keep = "undelivered" }]\nto = ["ledger"]',
+    "counted rows": 'do = [{ read = "csv" }, { split = "rows", keep = "undelivered" }]\nto = ["ledger"]',
     "another route": 'do = [{ read = "csv" }, { split = "rows" }, { write = "json" }]\nto = ["route:on"]\n'
     '[route.on]\nfrom = { route = true }\ndo = [{ read = "json" }]\nto = ["ledger"]',
 }
