@@ -136,6 +136,8 @@ class Cluster(Struct, frozen=True, kw_only=True):
     remote_topics: RemoteTopics | None = None
     has_shared_keys: Callable[[str], bool] = lambda route: False
     """Whether other nodes decide on the idempotency keys of a route."""
+    has_refused_nodes: Callable[[], bool] = lambda: False
+    """Whether a node runs that is too old. It still takes deliveries, and would give the rows of a part other IDs."""
     wake_key_requests: Callable[[], None]
     """Called when stored messages wait for such a decision."""
     has_other_stores: Callable[[str], bool] = lambda route: False

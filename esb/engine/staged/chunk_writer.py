@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Container
+from collections.abc import Callable, Container
 from contextlib import nullcontext
 from itertools import compress
 
@@ -28,7 +28,8 @@ class ChunkWriter:
     """Commits chunks of planning and passes their deliveries to the lanes. Where a split keeps only undelivered parts,
     it lets the lanes send first. A commit that has begun also ends when its caller is cancelled."""
 
-    def __init__(self, context: StageContext) -> None:
+    def __init__(self, context: StageContext, has_refused_nodes: Callable[[], bool]) -> None:
+        self._has_refused_nodes = has_refused_nodes
         self._key_turns: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._context = context
         self._commits: defaultdict[str, set[asyncio.Future[None]]] = defaultdict(set)
@@ -67,7 +68,7 @@ class ChunkWriter:
         """
         staged = self._context.store.staged
         is_guarded = progress.corrected and not planner.route.row_targets.keys().isdisjoint(staged.list_guarded())
-        if is_guarded or progress.shares_keys or await staged.is_passed(progress.message):
+        if is_guarded or progress.shares_keys or self._has_refused_nodes() or await staged.is_passed(progress.message):
             return range(len(progress.made))
         waiting = range(await self._find_first_waiting(planner, progress), len(progress.made))
         if not (progress.has_part_keys and progress.made):

@@ -153,6 +153,7 @@ def join_group(setup: Setup, cluster: Cluster, context: ClusterContext) -> Clust
         ),
         group_register=node.register,
         has_shared_keys=node.has_shared_keys,
+        has_refused_nodes=lambda: bool(node.membership.refused_members),
         has_other_stores=lambda route: node.has_other_nodes and route not in node.homes.groups,
         wake_key_requests=node.idempotency_keys.wake,
         owns_state=lambda route, group: group is None or node.partitions.may_own(group),

@@ -25,6 +25,7 @@ from esb.engine.store.staged import topic_events
 from esb.engine.store.store import Store
 from esb.errors import Rejected, StoreError, StoreFull, Unavailable
 from esb.features.cluster.nodes.homes import Homes
+from esb.features.cluster.nodes.membership import Membership
 from esb.features.cluster.rabbitmq.interfaces import ReceivedFrame, Unconfirmed
 from esb.features.cluster.rabbitmq.wire_format import (
     DeliveryReceipt,
@@ -138,6 +139,21 @@ async def test_a_row_that_another_node_cannot_write_leaves_its_part_r23(
         assert await one.unsettled() == 1
         assert await one.balanced()
     assert database.run("SELECT n FROM stock ORDER BY n") == ["1", "3"]
+
+
+@pytest.mark.slow
+async def test_rows_stay_single_while_a_refused_node_takes_deliveries_r23(
+    cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A node of 1.0 gives the rows of a part other IDs, so a target could not recognise their repeats."""
+    monkeypatch.setattr("support.nodes.with_doubles", lambda config, doubles: config)
+    database = sqlite_file(tmp_path / "erp.db")
+    database.run("CREATE TABLE stock (sku TEXT PRIMARY KEY, n INTEGER)")
+    async with node(tmp_path, URL, stock_config(database), "g", "a") as one:
+        monkeypatch.setattr(Membership, "refused_members", {"b": "it is older than esb 2.0"})
+        await one.send("sku,n\nA,1\nB,1\n")
+        await until(lambda: database.run("SELECT count(*) FROM stock") == ["2"])
+        assert await one.bus.store.query(lambda db: db.execute("SELECT * FROM joined").fetchall()) == []
 
 
 def stock_config(database: Any) -> str:
