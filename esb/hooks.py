@@ -1,6 +1,6 @@
 """Calls the hooks by which the features and the admin API join a bus. They are private: plugins have their own.
 
-Each hook is declared with `hook_spec` in the layer whose types it takes; the architecture page lists them. A feature
+Each hook is declared with `hook_spec` in the layer whose types it takes. A feature
 implements them with `hook` in its `__init__.py`. No hook is called for each message; `engine/slots.py` serves that.
 """
 

@@ -185,10 +185,10 @@ def test_each_implementation_of_a_hook_has_a_declared_name_and_declared_argument
     assert [name for name, caller in vars(manager.hook).items() if not caller.get_hookimpls()] == []
 
 
-def test_the_page_lists_each_hook_with_the_package_that_declares_it():
+def test_each_hook_is_explained_at_its_declaration():
     callers = vars(declare_hooks().hook)
-    packages = {name: caller.spec.function.__module__.split(".")[1] for name, caller in callers.items()}
-    assert dict(re.findall(r"^\| `(esb_\w+)` \| `(\w+)` \|", PAGE, re.MULTILINE)) == packages
+    assert "esb_open" in callers
+    assert [name for name, caller in callers.items() if not caller.spec.function.__doc__] == []
 
 
 def test_the_engine_calls_hooks_only_when_a_bus_is_built_or_changed():

@@ -64,7 +64,10 @@ class PagePart(Struct, frozen=True, kw_only=True):
 
 @hook_spec
 def esb_pages() -> PagePart | None:
-    """Returns pages, menu entries, and sections of shared pages."""
+    """Returns pages, menu entries, and sections of shared pages.
+
+    The template `"tables/grid.html"` is in `esb/features/tables/templates`. Files in `static/` need unique names.
+    """
 
 
 @cache
