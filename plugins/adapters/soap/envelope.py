@@ -83,11 +83,19 @@ class MimePart(Struct, frozen=True):
 
 class Fault(Exception):
     """A SOAP fault. `code` is its name in SOAP 1.2, or "" for a code of the application's own, which is then the first
-    of the tags in `subcodes`."""
+    of the tags in `subcodes`. `written_code` is the code as a service has written it, without its prefix."""
 
-    def __init__(self, code: str, reason: str, subcodes: Sequence[str] = (), details: Sequence[Payload] = ()) -> None:
+    def __init__(
+        self,
+        code: str,
+        reason: str,
+        subcodes: Sequence[str] = (),
+        details: Sequence[Payload] = (),
+        written_code: str = "",
+    ) -> None:
         super().__init__(reason)
         self.code = code
+        self.written_code = written_code
         self.reason = reason
         self.subcodes = subcodes
         self.details = details
@@ -220,15 +228,16 @@ def read_fault(envelope: SoapEnvelope) -> Fault | None:
         return None
     values = fault.findall("{*}Code//{*}Value") or fault.findall("{*}faultcode")
     tags = [resolve_name(value, value.text or "") for value in values]
-    name, *refinements = local_name(tags[0]).split(".") if tags else [""]
+    written_code = local_name(tags[0]) if tags else ""
+    name, *refinements = written_code.split(".")
     code = _CODES_OF_1_2.get(name.capitalize(), name)
     reason = fault.findtext("{*}Reason/{*}Text") or fault.findtext("{*}faultstring") or ""
     details = [detach(item) for item in fault.findall("{*}Detail/*") or fault.findall("{*}detail/*")]
     if text := (fault.findtext("{*}Detail") or fault.findtext("{*}detail") or "").strip():
         reason = f"{reason} ({text})"
     if code in _CODES:
-        return Fault(code, reason.strip(), [*refinements, *tags[1:]], details)
-    return Fault("", reason.strip(), tags, details)
+        return Fault(code, reason.strip(), [*refinements, *tags[1:]], details, written_code)
+    return Fault("", reason.strip(), tags, details, written_code)
 
 
 def write_fault(version: SoapVersion, fault: Fault) -> bytes:

@@ -78,8 +78,8 @@ class SoapOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
 class SoapTarget(SoapOptions, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """The options of the target `soap`.
 
-    `url` replaces the address in the WSDL. `faults` gives a fault its meaning, by the name of its detail or its
-    code. `addressing` is as the WSDL says, unless it is given. `blocks` are header blocks for each request, and
+    `url` replaces the address in the WSDL. `faults` gives a fault its meaning, by its text, detail or code.
+    `addressing` is as the WSDL says, unless it is given. `blocks` are header blocks for each request, and
     `secrets` fills their elements and attributes by name, and with `body.` those of the request by their path.
     `pass_blocks` names the blocks that are passed on in both directions.
     With `envelope` the reply is an envelope with the header blocks of the response.

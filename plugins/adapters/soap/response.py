@@ -30,6 +30,7 @@ from esb_plugins.adapters.soap.envelope import (
     reparse,
     write_envelope,
 )
+from esb_plugins.adapters.soap.fault_keys import find_key
 from esb_plugins.adapters.soap.options import FaultClass, SoapTarget, secret_blocks
 from esb_plugins.adapters.soap.request import RequestWriter, message_id
 from esb_plugins.adapters.soap.service import Service
@@ -110,11 +111,13 @@ def classify_fault(fault: Fault, response: Response, declared: Collection[str], 
     """Classifies a fault by the option `faults`, then by a specific HTTP status, then by the fault itself. `declared`
     are the details that the WSDL has for the operation: they are answers of the application, and final."""
     tags = _tags(fault)
-    types = [kind for kind, _ in reversed(_exceptions(fault))]
+    exceptions = _exceptions(fault)
+    types = [kind for kind, _ in reversed(exceptions)]
     short_types = [kind.rpartition(".")[2] for kind in types]
-    for name in (*types, *short_types, *map(local_name, tags), *_CODE_NAMES.get(fault.code, (fault.code,))):
-        if name in options.faults:
-            return options.faults[name]
+    texts = [fault.reason, *(message for _, message in exceptions)]
+    names = (*types, *short_types, *map(local_name, tags), fault.written_code, *_CODE_NAMES.get(fault.code, ()))
+    if (key := find_key(options.faults, texts, names)) is not None:
+        return options.faults[key]
     if response.status >= 300 and str(response.status) in options.classes:
         return options.classes[str(response.status)]
     if (by_status := classify_response(response, options.auth_status)) in ("throttled", "auth", "unknown"):
@@ -131,8 +134,10 @@ def classify_fault(fault: Fault, response: Response, declared: Collection[str], 
 
 
 def name_fault(fault: Fault) -> str:
-    """Describes a fault by its codes, without the texts that the service has written."""
-    names = " ".join(filter(None, [fault.code, *map(local_name, reversed(_tags(fault)))]))
+    """Describes a fault by its codes as the service has written them, and without its texts."""
+    in_code = (fault.written_code, *fault.written_code.split("."))
+    others = [name for name in map(local_name, reversed(_tags(fault))) if name not in in_code]
+    names = " ".join(filter(None, [fault.written_code, *others]))
     text = f"answered the fault {one_line(names, 120)}"
     if hint := next((_HINTS[name] for name in _protocol_names(fault) if name in _HINTS), ""):
         text += f" ({hint})"

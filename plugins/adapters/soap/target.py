@@ -10,7 +10,8 @@ from esb_plugins.adapters.http.connection import Response
 from esb_plugins.adapters.http.redirects import with_redirects, without_repeat
 from esb_plugins.adapters.http.target import HttpCaller
 from esb_plugins.adapters.http.target import open_target as open_http_target
-from esb_plugins.adapters.soap.envelope import detach, is_envelope, write_envelope
+from esb_plugins.adapters.soap.envelope import detach, is_envelope, local_name, write_envelope
+from esb_plugins.adapters.soap.fault_keys import check_keys
 from esb_plugins.adapters.soap.options import SoapTarget, check_target
 from esb_plugins.adapters.soap.request import RequestWriter
 from esb_plugins.adapters.soap.response import ResponseReader
@@ -89,6 +90,7 @@ def prepare(options: SoapTarget, context: Context) -> tuple[Service, RequestWrit
     """
     check_target(options)
     service = read_service(options, context)
+    check_keys(options.faults, map(local_name, service.operations[0].faults))
     return service, RequestWriter(options, context, service)
 
 

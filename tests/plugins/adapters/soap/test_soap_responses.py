@@ -7,7 +7,7 @@ from lxml import etree
 from requests_toolbelt.multipart.decoder import MultipartDecoder
 from support.soap_lab import DONE, UPLOAD, WSDL, WSDL_1_2, between, envelope, http_response, lab
 
-from esb import MaybeSent, Rejected, Throttled, Unauthorized, Unavailable
+from esb import MaybeSent, OptionError, Rejected, Throttled, Unauthorized, Unavailable
 
 OK = 'reply.UploadResponse.Success == "true"'
 PDF = b"%PDF\r\n\x00\xff\n--"
@@ -201,6 +201,37 @@ async def test_the_exception_of_wcf_is_shown_and_can_be_named_in_faults(tmp_path
         async with lab(tmp_path, faults=faults) as service:
             with pytest.raises(error, match=r"System\.ArgumentException: no sku"):
                 await service.call(response)
+
+
+def with_text(text: str, code: str = "Server") -> bytes:
+    content = f"<e:Fault><faultcode>e:{code}</faultcode><faultstring>{text}</faultstring></e:Fault>"
+    return http_response(envelope(content), 500)
+
+
+async def test_a_fault_is_matched_by_its_text_before_its_code_and_other_texts_are_not(tmp_path):
+    keys = ("Customer not found", "Order * is gone", "Error 10", "E42", "*ORA-1*")
+    faults = {"not found": "permanent", "Server": "auth", "Client.Busy": "throttled"} | dict.fromkeys(keys, "not found")
+    wrapped = "Server was unable to process request. ---> customer not\n found: 7"
+    async with lab(tmp_path, faults=faults) as service:
+        for text in ("Customer not found", wrapped, "Order 7 is gone.", "Error 10", "E42", "E42: no", "in ORA-17"):
+            assert (await service.call(with_text(text))).reply.status == 404, text
+        for text in ("Error 100", "E42 check has crashed", "Order 7 is locked", ""):
+            with pytest.raises(Unauthorized, match="answered the fault Server"):
+                await service.call(with_text(text))
+        with pytest.raises(Rejected):
+            await service.call(with_text("Database not found"))
+        with pytest.raises(Throttled, match=r"the fault Client\.Busy;"):
+            await service.call(with_text("later", "Client.Busy"))
+
+
+@pytest.mark.parametrize(
+    ("key", "hint"), [("soap:Server", '"Server"'), ("{urn:lab}Gone", '"Gone"'), ("server", '"Server"'), (" ", "a name")]
+)
+async def test_a_key_of_faults_that_never_matches_is_refused(tmp_path, key, hint):
+    with pytest.raises(OptionError) as caught:
+        async with lab(tmp_path, faults={key: "permanent"}):
+            pass
+    assert caught.value.problems[0].hint.startswith(f"write {hint}")
 
 
 async def test_the_source_refuses_an_action_block_of_another_operation():
