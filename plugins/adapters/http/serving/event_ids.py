@@ -71,8 +71,6 @@ _FINDERS: Final[Mapping[str, Callable[[Mapping[str, str], bytes], Any]]] = {
     "intuit-signature": _find_intuit_id,
 }
 """The function that finds the id for each known sender, by the header of that sender's signature."""
-_REWRITING_SENDERS: Final = ("stripe-signature", "x-slack-signature", "x-xero-signature")
-"""The senders whose retry may have another body. For any other, that may be a second event under the same id."""
 
 
 def has_event_id(rule: Verify) -> bool:
@@ -92,7 +90,6 @@ class EventIds:
         self._owes_warning = has_event_id(rule)
         self._sender_finder = _FINDERS.get(rule.header.lower())
         self._source_variables = copy_context()  # a request runs in a task of the listener, which other routes share
-        self.may_differ = rule.id is None and rule.header.lower() in _REWRITING_SENDERS
 
     def find(self, headers: Mapping[str, str], body: bytes) -> str | None:
         """Returns the id of a request's event, or None. A list, an object or a long text is replaced by its digest."""

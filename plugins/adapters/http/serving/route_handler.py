@@ -281,7 +281,7 @@ class RouteHandler:
             signature = await self._verify(rule, headers, body, connection.peer)
             event_id = self._event_ids.find(headers, body)
             key = event_id or key or signature
-            may_differ = event_id is not None and self._event_ids.may_differ
+            may_differ = event_id is not None  # a retry may count its attempts
         if form and self._options.form is None:
             accepted = self._context.accepted_format().media_type
             body = await check_beginning(body, lambda begin: check_no_form(form, begin, accepted))

@@ -56,7 +56,7 @@ def in_body(name):
 
 
 def in_header(name):
-    return [({"n": 1}, {name: event}) for event in ("e1", "e1", "e2")]
+    return [({"attempt": attempt}, {name: event}) for event, attempt in (("e1", 1), ("e1", 2), ("e2", 1))]
 
 
 def shopify(topic, webhook, article=1):
@@ -83,7 +83,7 @@ SENDERS = [
     ("x-xero-signature", "", [xero(1, "A"), xero(1, "B"), xero(2, "A")]),
     ("intuit-signature", "", [intuit([{"id": event}], str(at)) for at, event in enumerate(("e1", "e1", "e2"))]),
     ("intuit-signature", "", [intuit({"eventNotifications": [{"realmId": "1"}]}, request) for request in "aab"]),
-    (OWN, ', id = "body.event"', [({"event": event}, {}) for event in ("e1", "e1", "e2")]),
+    (OWN, ', id = "body.event"', in_body("event")),
     (OWN, """, id = 'header["X-Event"]' """, in_header("x-event")),
 ]
 """The header of the signature, more keys of `verify`, and three requests: an event, its retry, and another event."""
@@ -103,14 +103,13 @@ async def test_the_retry_of_each_sender_is_a_duplicate_and_its_next_event_is_non
 
 
 @pytest.mark.slow
-async def test_another_body_under_an_id_that_a_sender_may_have_used_again_is_refused(tmp_path):
-    senders = [("webhook-signature", ""), ("x-hub-signature-256", ""), (OWN, ', id = "body.order"')]
-    ids = {"webhook-id": "e1", "x-github-delivery": "e1"}
-    requests = [({"order": 7, "state": state}, ids) for state in ("open", "paid")]
-    routes = [route(header, verify, name=f"r{at}") for at, (header, verify) in enumerate(senders)]
-    async with api_bus(tmp_path, config(*routes)) as bus:
-        for at, (header, _) in enumerate(senders):
-            assert await outcomes(bus, header, requests, f"r{at}") == [False, 409], header
+async def test_another_body_under_a_business_key_is_a_conflict_unless_the_event_is_known(tmp_path):
+    requests = [({**tree, "order": 7}, headers) for tree, headers in in_body("event")]
+    once = 'do = [{ read = "json" }]\nonce = "{body.order}"'
+    text = config(route(OWN, ', id = "body.event"', once), route(OWN, more=once, name="plain"))
+    async with api_bus(tmp_path, text) as bus:
+        assert await outcomes(bus, OWN, requests) == [False, True, 409]
+        assert await outcomes(bus, OWN, requests, "plain") == [False, 409, 409]
 
 
 @pytest.mark.slow
