@@ -5,7 +5,7 @@ from functools import cache
 from typing import Any, Final, Protocol
 
 import msgspec
-from esb_plugins.steps.misses import MissOptions, missing_response, resolve_miss
+from esb_plugins.steps.misses import MissOptions, is_empty_miss, missing_response, resolve_miss
 from esb_plugins.steps.page_numbers import PageNumbers, join_references, page_numbers
 from esb_plugins.steps.paging import (
     NUMBER_HEADER,
@@ -71,7 +71,7 @@ class _Course(Struct):
 
 
 class _NoList(Exception):
-    """Raised when the request for the first page has found nothing, so that `miss` applies."""
+    """Raised when the requests for a list have found nothing, so that `miss` applies."""
 
 
 class PagedEnrich:
@@ -134,13 +134,14 @@ class PagedEnrich:
         course = _Course(self._paging.first)
         try:
             found = self._follow(course, message, answers)
+            if not course.is_over:
+                raise self._cut(f"page {course.count + 1} was not requested")
+            if is_empty_miss(self._paging, found):
+                raise _NoList("the list is empty")
         except _NoList as error:
             found = resolve_miss(
                 self._paging, missing_response(f"{self._target}: {error}", "enrich", *answers.values())
             )
-        else:
-            if not course.is_over:
-                raise self._cut(f"page {course.count + 1} was not requested")
         return (message.with_fields([(self._into, found)], "enrich"),)
 
     def _next_position(self, message: Message, answers: Mapping[str, Answer]) -> Any:

@@ -8,7 +8,7 @@ from esb import Answer, MissingField, OptionError, value_for_missing
 
 class MissOptions(Protocol):
     """The options that say what happens when a step finds nothing. `miss` is an outcome or a value. `default` is always
-    a value, even if it looks like an outcome.
+    a value, even if it looks like an outcome. Without both, a miss is an error, and an empty list is a result.
     """
 
     @property
@@ -18,8 +18,13 @@ class MissOptions(Protocol):
     def default(self) -> Any: ...
 
 
+def is_empty_miss(options: MissOptions, found: Any) -> bool:
+    """Whether a result is an empty list that counts as "not found", because the step says what happens then."""
+    return isinstance(found, list) and not found and (options.miss is not None or options.default is not None)
+
+
 def check_miss(options: MissOptions) -> None:
-    if options.default is not None and options.miss != "error":
+    if options.default is not None and options.miss not in (None, "error"):
         raise OptionError("default", "miss has no effect if default is set", "remove one of them")
 
 
@@ -28,6 +33,8 @@ def resolve_miss(options: MissOptions, error: MissingField, columns: Collection[
     where `drop` is one of the table's `columns`."""
     if options.default is not None:
         return options.default
+    if options.miss is None:
+        raise error
     if isinstance(options.miss, Mapping) and any(name in columns for name in options.miss):
         return options.miss
     return value_for_missing(options.miss, error)

@@ -253,3 +253,37 @@ async def test_a_404_that_ok_rejects_pauses_only_a_target_without_data(before: t
     async with open_harness(text, real=["crm"]) as bus:
         await look_up(bus, *before, 404, 404, 404)
         assert bool(pauses(bus)) != bool(before)
+
+
+def list_of(items: str) -> Reply:
+    return Reply(body=f"[{items}]".encode(), media_type="application/json")
+
+
+@pytest.mark.parametrize("paging", ["", ', items = "body"'])
+@pytest.mark.parametrize(
+    ("option", "state", "values"),
+    [
+        ("", "done", [[]]),
+        (', miss = "null"', "done", [None]),
+        (", default = 0", "done", [0]),
+        (', miss = "error"', "quarantined", []),
+        (', miss = { drop = "unknown" }', "dropped", []),
+    ],
+)
+async def test_an_empty_list_is_a_miss_only_if_the_step_says_what_happens(paging, option, state, values):
+    async with open_harness(config_of(f'enrich = "crm"{paging}{option}')) as bus:
+        await look_up(bus, list_of(""), list_of("0"))
+        assert await states(bus) == [state, "done"]
+        assert [json.loads(body)["x"] for body in bus.targets["erp"].bodies] == [*values, [0]]
+
+
+@pytest.mark.parametrize("option", ['cache = "1h"', 'items = "body"'])
+async def test_a_message_that_is_parked_for_an_empty_list_asks_again_at_its_release(option):
+    async with open_harness(config_of(f'enrich = "crm", miss = "park", {option}')) as bus:
+        bus.targets["crm"].answer(list_of(" "), list_of("7"))
+        accepted = await bus.send("r", '{"id": 1}')
+        await bus.settled()
+        assert await states(bus) == ["unmatched"]
+        await release(bus, accepted.id, "parked")
+        await bus.settled()
+        assert [json.loads(body)["x"] for body in bus.targets["erp"].bodies] == [[7]]
