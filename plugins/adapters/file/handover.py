@@ -294,7 +294,7 @@ class Handover:
         durable_files.make_folder(bad_folder)
         if not parts.rejected:
             return
-        for bad_name, content in rejected_files(name, parts.rejected, parts.format).items():
+        for bad_name, content in rejected_files(name, parts.rejected, parts.format, parts.spelling).items():
             names = durable_files.names_in(bad_folder, bad_name, "last")
             existing = list(takewhile(Path.is_file, map(bad_folder.joinpath, names))) if extends else []
             if (

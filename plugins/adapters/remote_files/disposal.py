@@ -160,7 +160,7 @@ class Disposal:
         the newest file of that name, if they include its rows."""
         if not parts.rejected:
             return
-        for bad_name, content in rejected_files(name, parts.rejected, parts.format).items():
+        for bad_name, content in rejected_files(name, parts.rejected, parts.format, parts.spelling).items():
             newest, path = await _last_paths(session, await self._folder(session, self._options.bad, file), bad_name)
             if extends and newest and await _is_included(session, newest, content):
                 path = newest

@@ -15,7 +15,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.open_codecs import csv_codec, opened
 
-from esb import BadPart, DecodeError, Part
+from esb import BadPart, DecodeError, FileSpelling, Part
 
 
 def returned(body: bytes, **options: Any) -> bytes:
@@ -75,7 +75,9 @@ def test_each_reason_names_its_line(reason: str) -> None:
 
 def all_returned(body: bytes, **options: Any) -> bytes:
     """The file that comes back when a step rejects each row."""
-    return format_rejected([(part.line, part.raw, "=no ü") for part in csv_codec(**options).parts([body], "rows")])
+    codec = csv_codec(**options)
+    rejected = [(part.line, part.raw, "=no ü") for part in codec.parts([body], "rows")]
+    return format_rejected(rejected, FileSpelling(encoding=codec.encoding))
 
 
 def rows_of_parts(body: bytes, **options: Any) -> list[Any]:
@@ -121,7 +123,7 @@ def test_returned_rows_are_read_with_the_options_of_their_route(text: str, optio
 
 
 def test_the_added_columns_repeat_no_name() -> None:
-    assert all_returned(b"Line,a,reason_2\n1,2,3\n").startswith(b"Line,a,reason_2,line_3,reason_3\n")
+    assert all_returned(b"Line,a,reason_2\n1,2,3\n").decode("utf-8-sig").startswith("Line,a,reason_2,line_3,reason_3\n")
 
 
 @pytest.mark.parametrize(("delimiter", "encoding"), [(";", "utf-8-sig"), ("\t", "utf-16"), (",", "utf-8-sig")])
