@@ -176,10 +176,10 @@ async def test_a_list_that_is_not_whole_holds_the_message_whatever_miss_says(hab
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("body", "found"), [({"data": []}, []), ({"other": ROWS}, "none")])
-async def test_an_empty_list_is_a_result_and_an_absent_one_is_a_miss(body, found):
+@pytest.mark.parametrize("body", [{"data": []}, {"other": ROWS}])
+async def test_miss_applies_to_an_empty_list_and_to_an_absent_one(body):
     async with asking(lambda _: body, enrich(f'{NUMBERS}, miss = "none"')) as (bus, _, _):
-        assert lists(bus) == [found]
+        assert lists(bus) == ["none"]
 
 
 async def release(bus):
