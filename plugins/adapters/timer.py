@@ -57,11 +57,13 @@ class Timer:
         self._tick_state = read_state
 
     async def run(self, accept: Accept) -> None:
-        clock = self._context.clock
         checkpoint = await self._context.checkpoint()
-        last = (
-            clock.now() if checkpoint is None else min(float(checkpoint), clock.now())
-        )  # after the clock was set back the timer goes on at once
+        await self.run_since(accept, self._context.clock.now() if checkpoint is None else float(checkpoint))
+
+    async def run_since(self, accept: Accept, last: float) -> None:
+        """Submits the ticks that follow the instant `last`, until it is cancelled."""
+        clock = self._context.clock
+        last = min(last, clock.now())  # after the clock was set back the timer goes on at once
         made = last
         is_on_time = False  # we slept until this instant: if it is handled late it still does not count as missed
         while True:

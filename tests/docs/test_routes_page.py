@@ -272,10 +272,10 @@ async def test_the_report_is_mailed_only_if_it_has_rows(tmp_path: Path) -> None:
 
     def export_twice(text: str) -> None:
         with running(tmp_path, text) as reader:
-            see(reader, "esb sources reset overdue")
+            see(reader, "esb sources run overdue")
             see(reader, "esb messages", "...dropped...nothing is overdue")
             database.run("INSERT INTO invoices VALUES ('R1', 100.5, '2020-01-01'), ('R2', 20, '2020-01-01')")
-            see(reader, "esb sources reset overdue")
+            see(reader, "esb sources run overdue")
             block_until(lambda: box.envelopes)
 
     async with smtp_server() as box:

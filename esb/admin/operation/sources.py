@@ -102,6 +102,8 @@ async def reset_source(control: ControlBus, request: ResetSourceRequest) -> Sour
             raise BadRequest(f"source {shown} needs an offset or a time, such as --offset earliest")
         raise _no_position(shown, component.name)
     check_name("source", name, known, control.names)
+    if "runs at reset" in known[name].traits and not request.get("values"):
+        raise BadRequest(f"source {shown} has no position to reset. To start it now: esb sources run {shown}")
     reset = _encode_reset(control, request.get("id"), request.get("values") or {})
     position = await _describe(control, name, known[name], reset)
     if not position:

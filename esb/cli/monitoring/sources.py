@@ -1,4 +1,4 @@
-"""`esb sources`: shows the positions and the lag of sources, and resets a position."""
+"""`esb sources`: shows the positions and the lag of sources, starts a source, and resets a position."""
 
 from pathlib import Path
 from typing import Any, cast
@@ -17,7 +17,8 @@ lazy from esb.admin.monitoring.source_lag import SourceLag
 lazy from esb.admin.operation.source_seek import SourceSought, seek_source
 lazy from esb.admin.operation.sources import SourceList, SourcePosition, list_sources
 lazy from esb.admin.operation.sources import reset_source as reset_source_handler
-lazy from esb.admin.request_types import ResetSourceRequest, SeekSourceRequest
+lazy from esb.admin.operation.sources import run_source as run_source_handler
+lazy from esb.admin.request_types import ResetSourceRequest, RunSourceRequest, SeekSourceRequest
 
 
 @click.group(invoke_without_command=True, epilog="Example: esb sources")
@@ -66,6 +67,17 @@ def _list_partitions(source: SourcePosition, lag: SourceLag | None) -> list[list
     return [[source["name"], name, *(column.get(name) for column in columns)] for name in names]
 
 
+@sources.command("run", epilog="Example: esb sources run stock")
+@click.argument("name", metavar="SOURCE")
+@click.option("--reason", "--why", "reason", help="The reason, which the audit log records.")
+@config_option
+@json_option
+def run_source(name: str, reason: str | None, file: Path | None, as_json: bool) -> None:
+    """Start an export or a poll now, outside its schedule. A poll goes on from its position."""
+    response = call_api(file, run_source_handler, RunSourceRequest(name=name, id=uuid4().hex, reason=reason or ""))
+    print_with_next(response, as_json, lambda result: print_line(f"{result['started']} is started"))
+
+
 @sources.command("reset", epilog="Example: esb sources reset orders --set since=2026-03-01")
 @click.argument("name", metavar="SOURCE")
 @click.option("--set", "pairs", multiple=True, metavar="NAME=VALUE", help="A value instead of the one in `start`.")
@@ -80,7 +92,7 @@ def reset_source(
 ) -> None:
     """Let a source poll now, from its first page and with the values of `start`. If its `state` uses `item`, it
     recognizes the items that it has taken before. Otherwise they are delivered again, as are the rows of `sql`.
-    A RabbitMQ stream takes --set start=VALUE: an offset, a time, "earliest" or "latest". An export runs at once.
+    A RabbitMQ stream takes --set start=VALUE: an offset, a time, "earliest" or "latest".
 
     With --offset or --time, set the position of a source at its broker. Pause its route first, or stop the bus.
     Messages that are read again are delivered again, and messages that are skipped are never read."""

@@ -1,4 +1,4 @@
-"""Tells a timer what has become of its last tick."""
+"""Tells a timer what has become of its last tick, and an export which ID its message gets."""
 
 from collections.abc import Awaitable, Callable
 from typing import Literal, Protocol, runtime_checkable
@@ -26,6 +26,15 @@ class TickSource(Protocol):
 
         That function may raise StoreError.
         """
+        ...
+
+
+@runtime_checkable
+class AwaitingSource(Protocol):
+    """A source that must know the ID of a message before its commit, to ask for its outcome after a crash."""
+
+    def name_messages(self, uid_of: Callable[[str], str], /) -> None:
+        """Gives the source the function that returns the message ID for a source message ID."""
         ...
 
 

@@ -42,6 +42,7 @@ lazy from esb_plugins.adapters.sql.lists import ListTarget
 lazy from esb_plugins.adapters.sql.peers import outbox_table, scripted_server
 lazy from esb_plugins.adapters.sql.probe import probe_database
 lazy from esb_plugins.adapters.sql.reading.export import Export
+lazy from esb_plugins.adapters.sql.reading.new_rows import UNREAD_PROBLEM, WAITING_PROBLEM
 lazy from esb_plugins.adapters.sql.reading.position import describe_position
 lazy from esb_plugins.adapters.sql.row_writers import field_parameters
 lazy from esb_plugins.adapters.sql.source import RowSource
@@ -57,6 +58,9 @@ async def open_source(options: SqlSource, context: Context) -> AsyncIterator[Sou
     options = with_plain_names(options)
     if options.export is None:
         await context.problems.end("export")  # of an earlier configuration
+    if options.export is None or options.mark is None:
+        for key in {WAITING_PROBLEM, UNREAD_PROBLEM}.intersection(await context.problems.list_keys()):
+            await context.problems.end(key)
     source = RowSource(options, context) if options.export is None else Export(options, context)
     async with source.connections:
         yield source
@@ -91,7 +95,7 @@ def position(options: SqlSource, checkpoint: bytes | None, reset: bytes | None) 
 def source_traits(options: SqlSource) -> list[Trait]:
     """The traits of a source. One that only listens is not reopened, because it would lose notifications."""
     if options.export is not None:
-        return ["polls", "runs at reset", "repeated lists"]
+        return ["polls", "runs at reset", "awaits delivery" if options.mark else "repeated lists"]
     return ["polls", "runs at open"] if options.table or options.query else ["polls", "unconfirmed"]
 
 

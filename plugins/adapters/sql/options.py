@@ -206,7 +206,8 @@ def check_source(options: SqlSource) -> None:
     kind = check_database(options)
     if options.export is not None:
         _check_export(options, kind)
-        return
+        if options.mark is None:
+            return
     if options.listen is not None and kind != "postgresql":
         raise OptionError("listen", "only PostgreSQL sends notifications", "leave it out, and set every")
     if options.listen is not None and options == SqlSource(
@@ -316,12 +317,21 @@ def zone_warnings(options: SqlOptions, zone: ZoneInfo) -> Iterator[OptionError]:
 
 
 def _check_export(options: SqlSource, kind: Kind) -> None:
-    if not is_select(words_of(options.query or "", kind)) or bind_names(str(options.query), kind)[1]:
-        raise OptionError("export", "an export needs a query without parameters", 'write query = "SELECT ..."')
+    new_rows = 'table = "orders", where = "sent_at IS NULL" and mark = "sent_at = CURRENT_TIMESTAMP"'
+    unused = ["growing", "overlap", "start", "delete", "listen", "payload"]
+    if options.mark is None:
+        if not is_select(words_of(options.query or "", kind)) or bind_names(str(options.query), kind)[1]:
+            hint = f'write query = "SELECT ...", or for new rows {new_rows}'
+            raise OptionError("export", "an export needs a query without parameters, or a table with mark", hint)
+        unused += ["table", "where", "key"]
+    elif options.query is not None or options.table is None or not options.mark.strip():
+        hint = f"write {new_rows}. The columns of the file are named by columns in export"
+        raise OptionError("mark", "an export with mark needs a table and an assignment, and takes no query", hint)
     plain = SqlSource(sql=options.sql)
-    for option in ("table", "where", "key", "growing", "overlap", "start", "mark", "delete", "listen", "payload"):
+    taken = "all rows of its query" if options.mark is None else "the rows that meet where"
+    for option in unused:
         if getattr(options, option) != getattr(plain, option):
-            raise OptionError(option, f"an export takes all rows of its query, and no {option}", "leave it out")
+            raise OptionError(option, f"an export takes {taken}, and no {option}", "leave it out")
 
 
 def _check_arguments(options: SqlTarget) -> None:

@@ -46,6 +46,7 @@ WORDS = {
     "apply": "0000", "approve": "0000", "catalog": "site", "send": "python visit.json", "record": "takes -o recorded",
     "top": "--once", "tail": "--count 1", "alerts test": "none", "quality agree": "json", "messages search": "no",
     "messages replay": "--route json --target takes --diff", "waiting replay": "busy", "sources reset": "rows",
+    "sources run": "rows",
     "topics replay": "none --from 1h", "counters set": "none 1 --why test", "counters confirm": "--why test",
     "acks close": "none --why test", "replays show": "none", "replays stop": "none", "pause": "target busy --why test",
     "resume": "target busy", "nodes forget": "none", "backup": "copy", "evidence": "none proof",

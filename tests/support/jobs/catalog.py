@@ -70,7 +70,7 @@ CUT_JSON = ("}", "")
 UNKNOWN_PATIENT = ("DOE^JANE", UNKNOWN)
 EHR = [hl7_receiver("ehr")]
 FHIR = [receiver(8090)]
-EXPORT = command("sources", "reset", "stock")
+EXPORT = command("sources", "run", "stock")
 
 FILES = {
     # Only the sender knows the missing payment, and esb cannot know that the next file stands for the held one.

@@ -104,7 +104,7 @@ async def send_late_row(world: ListWorld) -> None:
 async def export(world: ListWorld) -> None:
     before = world.list_exports()
     await world.wait(1)
-    await world.post("/sources/reset", name="export")
+    await world.post("/sources/run", name="export")
     await until(lambda: world.exports[-1] in {file.read_text() for file in world.list_exports() - before})
 
 

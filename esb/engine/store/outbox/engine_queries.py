@@ -18,6 +18,7 @@ from esb.engine.store.outbox.transaction import iter_deliveries
 from esb.engine.store.records import MessageStatus, SenderStatus, StoredDelivery
 from esb.engine.store.sqlite.selects import select_rows, select_value
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID
+from esb.engine.store.staged.passed_work import read_whole_outcome
 from esb.engine.store.staged.step_requests import read_sender_answer
 from esb.errors import StoreCorrupt
 from esb.message.delivery_marks import ROWS_KEY
@@ -147,6 +148,7 @@ def sender_status(db: sqlite3.Connection, uid: str) -> SenderStatus | None:
         state=state,
         answer=read_sender_answer(db, number),
         is_being_split=Stage.parse(stage).kind == "split",
+        outcome=read_whole_outcome(db, number, state),
     )
 
 

@@ -5,7 +5,7 @@ from typing import Final
 
 from esb.engine.store.outbox.facts import IS_TO_RECIPIENT
 from esb.engine.store.outbox.rows import HELD_STATES
-from esb.engine.store.records import SUCCESSOR_KINDS
+from esb.engine.store.records import SUCCESSOR_KINDS, WholeOutcome
 from esb.engine.store.sqlite.selects import select_value
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID
 
@@ -23,6 +23,29 @@ WHERE id <> :top AND state IN ('open', 'expired')"""
 _PASSED_ON: Final = f"""SELECT 1 FROM message m WHERE m.id = ? AND (m.state IN ('split', 'gathered')
 OR (m.state = 'done' AND EXISTS (SELECT 1 FROM message WHERE parent = m.id AND made = 'route')
 AND NOT EXISTS (SELECT 1 FROM delivery WHERE message = m.id AND {IS_TO_RECIPIENT})))"""
+_ENDS: Final = f"""{WITH_SUCCESSORS} SELECT max(down.state IN {HELD_STATES}), max(down.state = 'open'),
+max(coalesce(d.round, 0) = 0
+  AND ('expired' IN (down.state, d.state) OR (down.made <> 'part' AND 'discarded' IN (m.cause, d.cause)))),
+max(d.state IS 'delivered' OR EXISTS (SELECT 1 FROM message WHERE parent = down.id AND made = 'event'))
+FROM down JOIN message m ON m.id = down.id
+LEFT JOIN delivery d ON d.message = down.id AND d.{IS_TO_RECIPIENT}"""
+
+
+def read_whole_outcome(db: sqlite3.Connection, row: int, state: str) -> WholeOutcome:
+    """Returns what has become of the message in this `state`, together with those that continue its work.
+
+    It is delivered if a recipient has it, nothing has expired, and a person has discarded at most some of its parts.
+    """
+    if state == "open":
+        return "open"
+    if state == "gathered":
+        uid = select_value(db, "SELECT gathered_into FROM message WHERE id = ?", (row,))
+        group = db.execute(f"SELECT id, state FROM message WHERE id = {ROW_OF_UID}", (uid,)).fetchone()
+        return "open" if group is None else read_whole_outcome(db, *group)
+    is_held, is_open, is_given_up, has_arrived = db.execute(_ENDS, {"top": row}).fetchone()
+    if is_held or is_open:
+        return "held" if is_held else "open"
+    return "delivered" if has_arrived and not is_given_up else "undelivered"
 
 
 def has_joined_group(db: sqlite3.Connection, row: int) -> bool:

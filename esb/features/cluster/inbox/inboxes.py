@@ -168,7 +168,7 @@ class Inboxes:
         deposit = await self._bus.store.read(deposits.read_status, uid)  # first: it ends after the message is stored
         found = None if read_here is None else await read_here(uid)
         found = found or await self._bus.store.read(deposits.read_stored_status, uid)
-        if found is not None or not self.by_name:
+        if found is not None or not (self.by_name or self._has_awaiting_source()):
             return found
         question = InboxAnswer(to=uid)
         answers = await self._channel.ask_all("sender status", question, lambda answer: answer.status is not None)
@@ -181,6 +181,10 @@ class Inboxes:
         if found is None and not other_homes <= answered | {answer.node for answer in answers}:
             raise Busy("a home that may have this message is away")
         return found
+
+    def _has_awaiting_source(self) -> bool:
+        """Whether a source may wait for a message that it has stored while it ran at another node."""
+        return any("awaits delivery" in source.traits for source in self._bus.config.sources)
 
     async def _on_status_question(self, body: bytes) -> None:
         asked = decode_answer(body)

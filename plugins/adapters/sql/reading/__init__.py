@@ -4,5 +4,5 @@
 - `marked_rows` reads an outbox table, and marks or deletes its rows.
 - `growing_column` polls incrementally. `position` keeps its watermark, `known_rows` recognises the rows that were read,
   and `late_rows` finds those that appear below the watermark.
-- `export` makes one CSV message of a whole result, on a schedule.
+- `export` makes one CSV message of a whole result, on a schedule. With `mark` its rows come from `new_rows`.
 """

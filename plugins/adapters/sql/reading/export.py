@@ -1,17 +1,18 @@
-"""The source `sql` with `export`: on a schedule, the whole result of a query becomes one message in CSV."""
+"""The source `sql` with `export`: on a schedule, the result of a query or the new rows become one CSV message."""
 
 import asyncio
 import re
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing, suppress
 from datetime import date
 from functools import partial
 from typing import Any, Final, cast
 
 import msgspec
-from esb_plugins.adapters.sql.database import Rows
+from esb_plugins.adapters.sql.database import Database, Rows
 from esb_plugins.adapters.sql.options import SqlSource
 from esb_plugins.adapters.sql.pooling import Connections
+from esb_plugins.adapters.sql.reading.new_rows import NewRows, NoNewRows
 from esb_plugins.adapters.sql.reading.pages import QUERY_TIMEOUT_S, in_time
 from esb_plugins.adapters.sql.reading.position import Reset
 from esb_plugins.adapters.sql.row_bodies import row_bodies
@@ -55,17 +56,48 @@ class _UnclearTime(Exception):
     """Raised when the offset of a time in the export is a guess, so that the export begins again with a `problem`."""
 
 
-class Export:
-    """The source that runs a query on a schedule, and submits its whole result as one CSV message.
-
-    The instant of a run is committed together with its whole body. So a run that has failed is still due, also after
-    a crash. `esb sources reset` asks for a run outside the schedule.
-    """
+class QueryRows:
+    """The rows of an export with `query`. The instant of a run is committed together with its whole body."""
 
     def __init__(self, options: SqlSource, context: Context) -> None:
         self._options = options
         self._context = context
+
+    async def last_instant(self) -> float | None:
+        saved = await self._context.checkpoint() or b""
+        return float(saved) if _INSTANT.fullmatch(saved) else None
+
+    async def save_instant(self, instant: float) -> None:
+        await self._context.save_checkpoint(repr(instant).encode())
+
+    def message_of(self, tick: Incoming) -> Incoming:
+        return tick
+
+    async def pages(self, database: Database, message: Incoming) -> AsyncGenerator[Rows]:
+        """Yields the result from one snapshot. Only the first page can be empty."""
+        async with aclosing(database.pages(without_end(str(self._options.query)), self._options.page)) as pages:
+            page = await in_time(anext(pages))
+            yield page
+            while page.values:
+                page = await in_time(anext(pages))
+                if page.values:
+                    yield page
+
+    async def finish(self) -> bool:
+        """Returns False, because such a run ends with the commit of its message."""
+        return False
+
+
+class Export:
+    """The source that submits rows as one CSV message, on a schedule.
+
+    A run that has failed is still due, also after a crash. `esb sources run` asks for a run outside the schedule.
+    """
+
+    def __init__(self, options: SqlSource, context: Context) -> None:
+        self._context = context
         self.connections = Connections(options, context)
+        self._reader = NewRows(options, context, self.connections) if options.mark else QueryRows(options, context)
         export = dict(options.export or {})
         schedule = TimerOptions("export", str(export.pop("cron")) if "cron" in export else None)
         check_options(schedule)
@@ -83,22 +115,16 @@ class Export:
         self._zones = zones_of(options, context.time_zone)
         self._delay_s = 1.0
 
+    def name_messages(self, uid_of: Callable[[str], str], /) -> None:
+        """Gets from the bus the function that gives the message ID for a source message ID."""
+        if isinstance(self._reader, NewRows):
+            self._reader.uid_of = uid_of
+
     async def run(self, accept: Accept) -> None:
         context = self._context
         while True:
             try:
-                timer = self._timer
-                submit = cast(Accept, partial(self._submit, accept))
-                reset = await context.checkpoint("reset")
-                asked_at = msgspec.json.decode(reset, type=Reset).at / 1000 if reset else 0.0
-                # Without an instant of an earlier run, a crash in the first run would lose that run.
-                saved = await context.checkpoint() or b""
-                if not _INSTANT.fullmatch(saved):
-                    since = asked_at - 1 if asked_at and not saved else context.clock.now()  # a reset may come first
-                    await context.save_checkpoint(repr(since).encode())
-                if asked_at > float(await context.checkpoint() or 0):
-                    await timer.submit_tick(submit, max(asked_at, context.clock.now()))
-                await timer.run(submit)
+                await self._run_schedule(cast(Accept, partial(self._submit, accept)))
             except (DeliveryError, StoreError) as error:
                 context.health("down", f"{error.code} {error}", code=error.code)
                 with suppress(StoreError):  # after a restart the source is up, although no export has succeeded yet
@@ -108,6 +134,24 @@ class Export:
                 await context.clock.sleep(max(self._delay_s, 60.0 if isinstance(error, Unauthorized) else 0.0))
                 self._delay_s = min(2 * self._delay_s, MAX_RETRY_DELAY_S)
 
+    async def _run_schedule(self, submit: Accept) -> None:
+        """Finishes the last run, makes the run that an operator has asked for, and follows the schedule."""
+        clock = self._context.clock
+        if await self._reader.finish():
+            await self._report_success()
+        saved = await self._context.checkpoint("reset")
+        reset = msgspec.json.decode(saved, type=Reset) if saved else None
+        asked_at = reset.at / 1000 if reset and not reset.values else 0.0
+        last = await self._reader.last_instant()
+        if last is None:  # without an instant of an earlier run, a crash in the first run would lose that run
+            is_asked_first = asked_at and not await self._context.checkpoint()
+            last = asked_at - 1 if is_asked_first else clock.now()
+            await self._reader.save_instant(last)
+        if asked_at > last:
+            last = max(asked_at, clock.now())
+            await self._timer.submit_tick(submit, last)
+        await self._timer.run_since(submit, last)
+
     async def _submit(self, accept: Accept, tick: Incoming) -> None:
         """Runs the export for one tick of the timer, and submits it as a streamed message.
 
@@ -116,12 +160,19 @@ class Export:
         about = {"scheduled": tick.about["scheduled"]}
         message = replace(tick, about=about, media_type=self._csv.media_type)
         try:
+            await self._reader.finish()  # the timer repeats a run that the bus was too busy for
             try:
                 await self._stream(accept, message)
             except _UnclearTime:  # only the bus knows the waivers, and a message gets its problem before its body
                 await self._stream(accept, replace(message, problem=_UNCLEAR_TIME))
+        except NoNewRows:
+            await self._reader.save_instant(about["scheduled"].timestamp())
         except (MessageError, StoreError) as error:
             raise Unavailable(f"nothing was exported: {error}", code=error.code) from error
+        await self._report_success()
+        await self._reader.finish()
+
+    async def _report_success(self) -> None:
         with suppress(StoreError):  # the timer would repeat the run
             await self._context.problems.end("export")
         self._context.health("up", "")
@@ -129,26 +180,24 @@ class Export:
 
     async def _stream(self, accept: Accept, message: Incoming) -> None:
         """Submits the message with the export as its body. Raises _UnclearTime if it needs a `problem` and has none."""
-        async with aclosing(self._pieces(has_problem=message.problem is not None)) as body:
+        message = self._reader.message_of(message)
+        async with aclosing(self._pieces(message)) as body:
             with replacing_guesses(), self._context.waiting(QUERY_TIMEOUT_S):
                 await accept(replace(message, body=body))
 
-    async def _pieces(self, *, has_problem: bool) -> AsyncGenerator[bytes]:
-        """Runs the query on a new connection, and yields the CSV of each page."""
-        query = without_end(str(self._options.query))
+    async def _pieces(self, message: Incoming) -> AsyncGenerator[bytes]:
+        """Reads the rows on a new connection, and yields the CSV of each page."""
+        has_problem = message.problem is not None
         count = 0
         size = 0
         async with (
             self.connections.fresh() as database,
-            aclosing(database.pages(query, self._options.page)) as pages,
+            aclosing(self._reader.pages(database, message)) as pages,
         ):
-            while True:
-                page = await in_time(anext(pages))
-                if count and not page.values:
-                    return
+            async for page in pages:
                 piece = await asyncio.to_thread(self._write, page, count, has_problem=has_problem)
                 scheme = database.dialect.streaming_scheme
-                if count < MANY_ROWS <= count + len(page.values) and scheme:
+                if count < MANY_ROWS <= count + len(page.values) and scheme and isinstance(self._reader, QueryRows):
                     self._context.logger("sql").warning(_HELD_WHOLE, self._context.name, scheme)
                 count, size = count + len(page.values), size + len(piece)
                 if size > MAX_EXPORT_BYTES:
@@ -156,8 +205,6 @@ class Export:
                         f"the export has more than {MAX_EXPORT_BYTES // 10**9} GB. Select fewer rows or columns"
                     )
                 yield piece
-                if not count:
-                    return
 
     def _write(self, page: Rows, count: int, *, has_problem: bool) -> bytes:
         """Encodes as CSV the page that follows `count` rows.

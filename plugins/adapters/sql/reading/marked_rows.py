@@ -1,6 +1,7 @@
 """Reads the rows of a table and marks or deletes them, a page in one transaction."""
 
 from collections.abc import Sequence
+from typing import Final
 
 import msgspec
 from esb_plugins.adapters.sql.column_traits import same_row
@@ -12,6 +13,8 @@ from msgspec import Struct
 
 from esb import Accept, Context, Incoming, Rejected, Unavailable
 
+STILL_THERE: Final = "a row is still there to be read after it was marked or deleted. Check the options mark and where"
+
 
 async def hand_over(accept: Accept, messages: Sequence[Incoming]) -> None:
     """Submits messages to the bus, and returns when all are on disk. Otherwise it raises the first refusal.
@@ -22,6 +25,31 @@ async def hand_over(accept: Accept, messages: Sequence[Incoming]) -> None:
     for result in await accept.many(messages):
         if isinstance(result, Exception):
             raise result
+
+
+async def change_rows(pages: Pages, mark: str | None, rows: Sequence[Row]) -> None:
+    """Marks these rows in the open transaction, or deletes them if there is no `mark`."""
+    database = pages.database
+    change = f"DELETE FROM {pages.relation}" if mark is None else f"UPDATE {pages.relation} SET {mark}\n"
+    if any(column.trait == "milliseconds" for column in pages.columns):
+        conditions = [same_row(pages.columns, row.compared) for row in rows]
+        sql = change + where([conditions[0][0], *pages.conditions])
+        await in_time(database.execute_many(sql, [values for _, values in conditions]))
+    elif len(pages.order) == 1:
+        for condition, keys in database.dialect.among(pages.order[0], [row.compared[0] for row in rows]):
+            await in_time(database.execute(change + where([condition, *pages.conditions]), keys))
+    else:
+        sql = change + where([database.dialect.equal(pages.order), *pages.conditions])
+        await in_time(database.execute_many(sql, [row.compared for row in rows]))
+
+
+def require_progress(pages: Pages, page: Page) -> None:
+    """Raises Unavailable if a page ends with the row behind which it was to begin."""
+    if page.rows and page.after is not None and page.rows[-1].place == page.after.place:
+        raise Unavailable(
+            f"the database takes a value of {', '.join(pages.order)} for higher than itself, "
+            "so the same row would be read for ever. Use integer columns, or cast them in a view"
+        )
 
 
 class Progress(Struct, frozen=True):
@@ -61,11 +89,7 @@ class MarkedRows:
         while has_more:
             self._is_round_used = True
             page = await self._take(database, pages, accept, self._last, self._options.page)
-            if page.rows and self._last is not None and page.rows[-1].place == self._last.place:
-                raise Unavailable(
-                    f"the database takes a value of {', '.join(pages.order)} for higher than itself, "
-                    "so the same row would be read for ever. Use integer columns, or cast them in a view"
-                )
+            require_progress(pages, page)
             self._last, has_more = page.rows[-1] if page.rows else self._last, page.has_more
         if self._is_round_used:
             following = self._next_round()
@@ -93,7 +117,7 @@ class MarkedRows:
         await in_time(database.begin())
         page = await pages.read(after, count, lock=True)
         try:
-            await self._mark(database, pages, page, after)
+            await self._mark(pages, page, after)
         except Rejected as refusal:
             await in_time(database.rollback())
             if len(page.rows) > 1:
@@ -111,28 +135,15 @@ class MarkedRows:
         await in_time(database.commit())
         return page
 
-    async def _mark(self, database: Database, pages: Pages, page: Page, after: Row | None) -> None:
+    async def _mark(self, pages: Pages, page: Page, after: Row | None) -> None:
         """Marks or deletes the rows of a page. Raises Unavailable if a row would still be read again in every poll."""
         if not (rows := page.rows):
             return
-        mark = self._options.mark
-        change = f"DELETE FROM {pages.relation}" if mark is None else f"UPDATE {pages.relation} SET {mark}\n"
-        if any(column.trait == "milliseconds" for column in pages.columns):
-            conditions = [same_row(pages.columns, row.compared) for row in rows]
-            sql = change + where([conditions[0][0], *pages.conditions])
-            await in_time(database.execute_many(sql, [values for _, values in conditions]))
-        elif len(pages.order) == 1:
-            for condition, keys in database.dialect.among(pages.order[0], [row.compared[0] for row in rows]):
-                await in_time(database.execute(change + where([condition, *pages.conditions]), keys))
-        else:
-            sql = change + where([database.dialect.equal(pages.order), *pages.conditions])
-            await in_time(database.execute_many(sql, [row.compared for row in rows]))
+        await change_rows(pages, self._options.mark, rows)
         # The first remaining row shows a failed mark, unless another transaction has just committed it into the page.
         places = [row.place for row in rows]
         left = await pages.read(after, 1)
         if left.rows and left.rows[0].place not in places and left.rows[0].place != page.following:
             left = await pages.read(after, len(rows))
         if not {row.place for row in left.rows}.isdisjoint(places):
-            raise Unavailable(
-                "a row is still there to be read after it was marked or deleted. Check the options mark and where"
-            )
+            raise Unavailable(STILL_THERE)

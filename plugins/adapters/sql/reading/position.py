@@ -291,7 +291,11 @@ def describe_position(options: SqlSource, checkpoint: bytes | None, reset: bytes
     Raises ValueError for a reset that does not apply to the source.
     """
     if options.growing is None:
-        if reset is not None and (options.export is None or msgspec.json.decode(reset, type=Reset).values):
+        names = set() if reset is None else set(msgspec.json.decode(reset, type=Reset).values)
+        if options.export is not None and options.mark:
+            if names not in (set(), {"delivered"}, {"undelivered"}):
+                raise ValueError("this export takes --set delivered=ID or --set undelivered=ID, for its last file")
+        elif reset is not None and (options.export is None or names):
             raise ValueError("only a source with growing has a position that can be reset")
         return {"position": "in the table" if options.table else "none" if options.export is None else "all rows"}
     position = read_position(options, checkpoint, reset)

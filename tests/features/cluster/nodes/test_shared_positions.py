@@ -25,6 +25,7 @@ from support.waiting import until
 
 from esb import Accept, Accepted, Busy, Component, Context, Incoming, hook
 from esb.engine.cluster import GroupRegister
+from esb.engine.ingress.stored_problems import read_problems
 from esb.engine.store.maintenance import MIN_RETAINED_IDS
 from esb.features.cluster.nodes.read_ids import ReadIds, SkippingAccept
 from esb.features.cluster.nodes.shared_positions import BrokerPosition, PositionVersion
@@ -388,6 +389,26 @@ async def test_a_failed_export_leaves_its_node_ready(shop: Shop) -> None:
         ready = await node.ask("/ready")
     assert ready["state"] == "ready"
     assert SOURCE in [problem["component"] for problem in ready["problems"]]
+
+
+async def test_the_next_node_marks_the_rows_of_a_file_that_another_has_made(broker: Rabbit, tmp_path: Path) -> None:
+    shop = Shop(tmp_path, broker.url)
+    shop.execute("ALTER TABLE orders ADD sent")
+    shop.execute("INSERT INTO orders (id) VALUES (1), (2)")
+    shop.source = shop.source.replace('growing = "id"', 'where = "sent IS NULL"\nmark = "sent = 1"')
+    shop.source += '\nexport = {{ columns = ["id"] }}'
+    shop.target.answer("400")
+    async with shop.node("a") as node:
+        await until(lambda: node.bus.store.read(read_problems))
+    shop.target.answer("ok")
+    shop.execute("INSERT INTO orders (id) VALUES (3)")
+    async with shop.node("b") as other:
+        await runs_source(other)
+        async with shop.node("a") as node:
+            await node.ask("/held/dead/release", all=True)
+            await until(lambda: len(shop.target.bodies) == 2)
+            assert await other.accepted() == 1
+    assert shop.target.bodies == [b"id\r\n1\r\n2\r\n", b"id\r\n3\r\n"]
 
 
 async def test_a_position_moves_encrypted(shop: Shop, cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -28,7 +28,8 @@ from esb import Rejected, Unavailable
 from esb.admin.control_bus import create_control_bus
 from esb.admin.endpoints import find_endpoint
 from esb.admin.monitoring.health import list_problems
-from esb.admin.operation.sources import reset_source
+from esb.admin.operation.sources import reset_source, run_source
+from esb.admin.request_parsing import BadRequest
 from esb.cli import main
 from esb.config.loader import load
 from esb.engine.ingress.stored_problems import read_problems
@@ -436,13 +437,15 @@ async def test_an_outage_of_two_nights_leads_to_one_file(db: Server, tmp_path: P
         assert files(tmp_path / "out") == [b"id\r\n1\r\n"] and "no such table" not in health(bus)
 
 
-async def test_a_reset_exports_at_once_and_only_once(db: Server, tmp_path: Path) -> None:
+async def test_a_run_by_hand_exports_at_once_and_only_once(db: Server, tmp_path: Path) -> None:
     fill(db, 1)
     text = config(db, nightly(query="SELECT id FROM t"), f'{FOLDER}exists = "number"\n')
     async with started(text, tmp_path) as bus:
         await until(lambda: bus.bus.services.checkpoint("route.stock", ""))
         bus.clock.advance(1)
-        await reset_source(control(bus), {"name": "stock"})
+        with pytest.raises(BadRequest, match="esb sources run stock"):
+            await reset_source(control(bus), {"name": "stock"})
+        await run_source(control(bus), {"name": "stock"})
         await until(lambda: files(tmp_path / "out"))
     async with started(text, tmp_path, bus.clock) as bus:
         await bus.advance(1)
@@ -451,14 +454,35 @@ async def test_a_reset_exports_at_once_and_only_once(db: Server, tmp_path: Path)
         await until(lambda: len(files(tmp_path / "out")) == 2)
 
 
-async def test_a_reset_before_the_first_start_of_an_export_runs_it(db: Server, tmp_path: Path) -> None:
+async def test_a_run_that_is_asked_for_before_the_first_start_is_made(db: Server, tmp_path: Path) -> None:
     fill(db, 1)
     text = config(db, nightly(query="SELECT id FROM t"))
-    async with started(text.replace("[route.stock]", '[route.stock]\npaused = "new"'), tmp_path) as bus:
-        await reset_source(control(bus), {"name": "stock"})
+    loaded = load(written(tmp_path, text), registry())
+    async with open_config_harness(loaded, registry(), tmp_path / "var", real=["out"]) as bus:
+        await run_source(control(bus), {"name": "stock"})
     bus.clock.advance(60)
     async with started(text, tmp_path, bus.clock):
         assert await until(lambda: files(tmp_path / "out")) == [b"id\r\n1\r\n"]
+
+
+@pytest.mark.sshd
+async def test_the_example_of_the_manual_uploads_new_rows_and_marks_them(db: Server, tmp_path: Path) -> None:
+    db.run("CREATE TABLE orders (id, customer, total, sent_at); INSERT INTO orders VALUES (1, 'Ada', 2.5, NULL)")
+    page = (Path(__file__).parents[4] / "docs/tasks/export-new-rows.md").read_text()
+    text = page.split("```toml")[1].split("```")[0].replace("target.partner", "target.out")
+    with running_sshd() as sshd:
+        folder = sshd.folder()
+        text = text.replace('["partner"]', '["out"]').replace("route.orders", "route.stock")
+        text = text.replace("secrets/partner-key", str(sshd.key)).replace("~/esb-receipts", str(sshd.folder()))
+        text = re.sub('SHA256:[^"]+', sshd.host_key, re.sub('sftp://[^"]+', sshd.url(folder), text))
+        async with after_a_night(text, tmp_path) as bus:
+
+            def is_marked() -> bool:
+                bus.clock.advance(0.1)
+                return db.run("SELECT count(sent_at) FROM orders") == ["1"]
+
+            await until(is_marked)
+            assert [file.read_bytes() for file in folder.glob("*.csv")] == [b"id;customer;total\r\n1;Ada;2.5\r\n"]
 
 
 @pytest.mark.sshd
@@ -499,14 +523,14 @@ MILLION_ROWS = [
 async def test_many_rows_are_exported_in_little_memory_in_spite_of_a_kill(
     db: Server, rows: int, note: str, tmp_path: Path
 ) -> None:
-    """A reset asks for the only run, so that no second export has begun when the memory is read."""
+    """An operator asks for the only run, so that no second export has begun when the memory is read."""
     fill(db, rows, note)
     written(tmp_path, config(db, 'query = "SELECT * FROM t", export = { cron = "0 2 1 1 *" }'))
     bus = BusProcess(tmp_path, fork=False)
     async with bus.running():
         position = "SELECT 1 FROM cursor WHERE source = 'route.stock' AND name = ''"
         await until(lambda: query_store(tmp_path / "var", lambda store: store.execute(position).fetchone()))
-        status, answer = await bus.ask("/sources/reset", {"name": "stock"})
+        status, answer = await bus.ask("/sources/run", {"name": "stock"})
         assert status == 200, answer
         await until(lambda: any(file.stat().st_size > 10**6 for file in (tmp_path / "var/bodies").rglob("*")))
         bus.kill()
@@ -533,6 +557,8 @@ TABLE = 'sql = "sqlite:///shop.db"\ntable = "t"'
         (f'{QUERY}, every = "1h", export = {{ foot = 1 }}', TABLE, "foot is not for writing"),
         (f'{QUERY}, every = "1h", export = {{}}, growing = "id"', TABLE, "and no growing"),
         ('sql = "sqlite:///shop.db", table = "t", every = "1h", export = {}', TABLE, "needs a query"),
+        (f'{QUERY}, every = "1h", export = {{}}, mark = "a = 1"', TABLE, "takes no query"),
+        ('sql = "sqlite:///a", table = "t", every = "1h", export = {}, mark = "a = 1"', TABLE, "mark needs where"),
         ('file = "in"', f'{TABLE}\nlines = {{ lines = "items" }}', "a table of its own"),
         ('file = "in"', f'{TABLE}\nlines = {{ lines = "t.parent" }}', "a table of its own"),
         ('file = "in"', f'{TABLE}\nlines = {{ lines = "a.b" }}\nreplace = "all"', "exclude each other"),
