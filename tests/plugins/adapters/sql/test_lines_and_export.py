@@ -30,6 +30,7 @@ from esb.admin.endpoints import find_endpoint
 from esb.admin.monitoring.health import list_problems
 from esb.admin.operation.sources import reset_source, run_source
 from esb.admin.request_parsing import BadRequest
+from esb.admin.store.source_positions import save_reset
 from esb.cli import main
 from esb.config.loader import load
 from esb.engine.ingress.stored_problems import read_problems
@@ -459,7 +460,8 @@ async def test_a_run_that_is_asked_for_before_the_first_start_is_made(db: Server
     text = config(db, nightly(query="SELECT id FROM t"))
     loaded = load(written(tmp_path, text), registry())
     async with open_config_harness(loaded, registry(), tmp_path / "var", real=["out"]) as bus:
-        await run_source(control(bus), {"name": "stock"})
+        asked = json.dumps({"id": "r", "at": int(bus.clock.now() * 1000), "values": {}}).encode()
+        await bus.bus.store.write(lambda transaction: save_reset(transaction, "route.stock", asked))
     bus.clock.advance(60)
     async with started(text, tmp_path, bus.clock):
         assert await until(lambda: files(tmp_path / "out")) == [b"id\r\n1\r\n"]
