@@ -33,7 +33,7 @@ CHANGING = [
     "acks close --target erp --reason x", "apply --yes", "approve x", "backup saved", "canary promote", "canary start",
     "canary undo --why x", "counters confirm --reason x", "counters set x 1 --reason x", "drain", "nodes forget x",
     "now erp", "pause target erp --reason x", "quality agree orders", "reclaim erp", "replays stop x", "resume clock",
-    "rollback", "sources reset orders", "sources run orders", "subject erase customer=1 --yes", "subject keys customer",
+    "rollback", "sources reset orders", "subject erase customer=1 --yes", "subject keys customer",
     "subject hold customer=1 --name case --reason x", "subject release case --reason x", "tables apply x --why x",
     "tables approve x", "tables discard x", "tables edit x.csv a=b", "tables merge x", "tables reject x --why x",
     "tables accept x.csv", "tables restore x.csv",
@@ -46,7 +46,7 @@ WITHOUT_STORE = {
     "catalog", "consent", "contracts", "convert", "docs", "eval", "fmt", "graph", "help", "init", "key", "library",
     "lookups", "mock", "new", "plugin", "render", "schemas", "secrets", "test", "user", "workbench",
 }  # fmt: skip
-NEEDING_A_BUS = {"alerts test", "page", "probe", "run", "send", "tail"}
+NEEDING_A_BUS = {"alerts test", "page", "probe", "run", "send", "sources run", "tail"}
 
 
 def list_commands(group=esb, before=""):

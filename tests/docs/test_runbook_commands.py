@@ -37,6 +37,8 @@ ENDS = {
     "esb sources reset orders --partition orders-3 --offset 1200": 2,
     "esb sources reset ROUTE --set COLUMN=VALUE": 2,
     "esb sources reset ROUTE --set start=VALUE": 2,
+    "esb sources run ROUTE": 2,
+    "esb sources run stock": 2,
     **{f"esb sources reset orders --set start={at}": 2 for at in ("2026-03-01T02:10:07Z", 1200, "earliest", "latest")},
     "esb restore SRC": 3,
     "esb held list --fail-if-any": 1,
