@@ -190,6 +190,9 @@ class ExplainWriter(PlanListener):
             self.lines.append(ExplainLine("case", name, "otherwise", taken))
             return
         trace = without_guesses(program.trace, scope)  # it also evaluates the parts that planning has skipped
+        if taken and trace.value is False and route.spec.number_keys is not None:
+            self.lines.append(ExplainLine("case", name, "the key matches in another letter case", True))
+            return
         text = self._format(program.text, trace.value) if trace.error is None else self._mask.text(trace.error)
         self.lines.append(ExplainLine("case", name, text, taken, failed))
         first = None if trace.value is True else next((leaf for leaf in trace.leaves if leaf.decided), None)

@@ -5,6 +5,7 @@ from contextlib import suppress
 from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
+from esb.expressions.cures import CLOCKS, find_amount_call, find_date_call, find_date_formats
 from esb.expressions.file_numbers import cell_number
 from esb.message.values.days import time_text
 
@@ -13,8 +14,6 @@ _NUMBER: Final = re.compile(r"[-+\u2212]?[0-9.,'’ \u00a0\u202f]*[0-9]-?")
 """A declared mark also reads `5+`, `5,` and `4,01E+12`, which are rarely the whole value."""
 _DAYS: Final = ("%d.%m.%Y", "%Y/%m/%d", "%d %b %Y", "%d-%b-%Y", "%b %d, %Y", "%d %B %Y", "%B %d, %Y")
 """`15/01/2027` is left out: its sender's files would be read on some days of a month, and refused on the others."""
-_CLOCKS: Final = frozendict({1: " %H:%M", 2: " %H:%M:%S"})
-"""The formats of a time, by its number of colons."""
 
 
 class CellForm(NamedTuple):
@@ -57,8 +56,30 @@ def advise_conversion(value: Any, kind: str) -> str:
     """
     if not isinstance(value, str) or cell_number(value) is not None:
         return ""
-    form = find_cell_form(value, kind)
-    return "" if form is None else f"; its form needs {form.describe_call()} before the check"
+    call = _find_call(value, kind)
+    return call and f"; its form needs {call} before the check"
+
+
+def advise_reading(text: str, kind: str, *, has_dates: bool = False) -> str:
+    """The advice for a cell that the `types` of a read refuse, as a sentence to append, or "".
+
+    `has_dates` says whether the format has the option `dates`.
+    """
+    forms = find_date_formats(text) if has_dates and kind == "date" else []
+    if forms and all(language == "en" for _, language in forms):
+        return ". Name its format: " + " or ".join(f'dates = "{form}"' for form, _ in forms)
+    call = _find_call(text, kind)
+    return call and f". Remove its type, and convert it with {call}"
+
+
+def _find_call(text: str, kind: str) -> str:
+    """The expression that converts a text to an `int`, a `decimal` or a `date`, or ""."""
+    form = find_cell_form(text, kind)
+    if form is not None:
+        return form.describe_call()
+    if kind == "date":
+        return find_date_call(text)
+    return find_amount_call(text) if kind in ("int", "decimal") else ""
 
 
 def _find_number(text: str) -> CellForm | None:
@@ -73,7 +94,7 @@ def _find_number(text: str) -> CellForm | None:
 
 @lru_cache(1000)
 def _find_date(text: str) -> CellForm | None:
-    clock = _CLOCKS.get(text.count(":"), "")
+    clock = CLOCKS.get(text.count(":"), "")
     for day in _DAYS:
         with suppress(ValueError):
             return CellForm(time_text(text, [day + clock]), "dates", day + clock)

@@ -8,7 +8,7 @@ from array import array
 from collections import defaultdict
 from typing import Any, Final
 
-from esb import DecodeError, FieldType, GuessedRows, find_cell_form, note_guess
+from esb import DecodeError, FieldType, GuessedRows, advise_reading, find_cell_form, note_guess
 
 _MONTH_FIRST: Final = re.compile(r"\s*(0?[1-9]|1[0-2])\.(1[3-9]|2\d|3[01])\.\d{4}")
 MONTH_FIRST_SIGN: Final = rb"\d\.(?:1[3-9]|2\d|3[01])\.\d{4}"
@@ -43,9 +43,10 @@ class FoundValues:
         if lacks_format:
             self._orders[column].add(column, cell, self.row)
         if form is None:
-            if lacks_format:
-                problem += f". Name its format, such as {_suggest_dates(cell)}"
-            raise type_error(column, line, problem)
+            advice = advise_reading(str(cell), kind, has_dates=True)
+            if lacks_format and not advice:
+                advice = '. Name its format, such as dates = "%d.%m.%Y"'
+            raise type_error(column, line, problem + advice)
         option = form.describe()
         if kind == "date" or self._is_declared["decimal"]:  # else the problem names the mark
             problem += f". Write {option} if all files have this form"
@@ -83,12 +84,6 @@ class DayOrder:
             meaning = f"{column} has a date that begins with its month, but others are read with the day first"
             note_guess(meaning, 'write dates = "%m.%d.%Y" in the read', is_notice=True, rows=rows)
             del self._rows[:]
-
-
-def _suggest_dates(cell: str) -> str:
-    if _MONTH_FIRST.match(cell):
-        return 'dates = "%m.%d.%Y"'
-    return 'dates = "%d/%m/%Y" or "%m/%d/%Y"' if "/" in cell else 'dates = "%d.%m.%Y"'
 
 
 def type_error(column: str, line: int, problem: str) -> DecodeError:

@@ -30,8 +30,8 @@ from esb import (
     TreePath,
     TreeRules,
     TreeTypes,
+    advise_reading,
     decimal_mark_of,
-    find_cell_form,
     hook,
     time_of,
     tree_from,
@@ -143,13 +143,8 @@ def _typed_value(mark_of_codec: str, value: Any, kind: FieldType, dates: Sequenc
     try:
         typed = typed_value(text, kind, "" if mark == "?" else mark, ";" if mark else ",", dates=dates)
     except ValueError:
-        raise ValueError(f'"{text[:40]}" is no {kind}{_advise_function(text, kind)}') from None
+        raise ValueError(f'"{text[:40]}" is no {kind}{advise_reading(text, kind)}') from None
     return Decimal(typed) if type(typed) is int and abs(typed) > _MAX_INT64 else typed
-
-
-def _advise_function(text: str, kind: FieldType) -> str:
-    form = find_cell_form(text, kind)
-    return "" if form is None else f". Remove its type, and convert it with {form.describe_call()}"
 
 
 def _path_in_tree(path: str, rules: TreeRules, key: str = "types") -> str:

@@ -132,8 +132,8 @@ def test_a_doubted_message_is_shown_with_the_lines_of_its_waiver(shop: Shop) -> 
 
 
 def test_a_doubted_message_is_shown_with_the_value_in_doubt(shop: Shop) -> None:
-    lines = shop.call("held", "show", shop.send("named", '{"land": "dk"}')).stdout.splitlines()
-    assert 'The value "dk" finds no key, but "DK" would' in lines
+    lines = shop.call("held", "show", shop.send("named", '{"land": "Dk"}')).stdout.splitlines()
+    assert 'The value "Dk" finds no key, but "DK" would' in lines
     without_value = shop.call("held", "show", shop.send("doubted", '{"at": 2026011510}')).stdout.splitlines()
     assert without_value[1].startswith("accepted "), "the reason is not repeated"
 

@@ -127,8 +127,8 @@ def test_stored_variables_keep_days_and_the_zone_of_times() -> None:
 @pytest.mark.parametrize(
     ("text", "body", "words"),
     [
-        ("addDays(body, 1)", "20.10.2026", "For other forms write date"),
-        ("formatDate(body, '%F')", "20.10.2026", "For other forms write date"),
+        ("addDays(body, 1)", "20.10.2026", "Write date"),
+        ("formatDate(body, '%F')", "20.10.2026", "Write date"),
         ("addDays(timestamp(body), 1)", "9999-12-31T23:59:59Z", "years are 1 to 9999"),
         ("addDays(today, body)", "1.5", "integer"),
         ("addDays(today, body)", 10**15, "out of range"),

@@ -84,7 +84,7 @@ DATE_HINT = 'to write a date or a part of it, use formatDate(x, "%d.%m.%Y")'
         ("{1.5: 'x'}", "E224", 1, "a key must be a string, an integer, true or false, not a double", ""),
         ("[?1]", "E224", 2, "? takes an optional, and 1 is an integer", ""),
         ("body.x.matches('a(')", "E227", 15, '"a(" is no regular expression (RE2): missing )', ""),
-        ("decimal('12 EUR') > 1", "E227", 8, '"12 EUR" is not a number', ""),
+        ("decimal('12 kg') > 1", "E227", 8, '"12 kg" is not a number', ""),
         ("now.getHours('Mars')", "E227", 13, '"Mars" is not a time zone. Write for example Europe/Berlin or +02:00', ""),
     ],
 )  # fmt: skip

@@ -100,5 +100,7 @@ def test_spelling_comments_and_indentation_stay(encoding: str) -> None:
 def test_elements_within_a_text_stay_and_entities_are_refused() -> None:
     order = ElementOrder([schema("<sequence>[a][b]</sequence>")])
     assert order.apply(b"<R><b/>and<a/></R>") == b"<R><b/>and<a/></R>"
+    doctype = b'<!DOCTYPE R [<!ENTITY % own "(a?)">]>'
+    assert order.apply(doctype + b"<R><b/><a/></R>") == doctype + b"<R><a/><b/></R>"
     with pytest.raises(DecodeError):
         order.apply(b'<!DOCTYPE R [<!ENTITY e "<a/>">]><R><b/>&e;</R>')

@@ -15,14 +15,18 @@ def find_doubts(source: Source) -> Iterator[str]:
     if "is_notice=" not in source.text:
         return
     meaning = ""
-    nodes = (node for node in ast.walk(ast.parse(source.text)) if isinstance(node, (ast.Assign, ast.Call)))
+    tree = ast.parse(source.text)
+    declared = (node for node in tree.body if isinstance(node, ast.AnnAssign) and node.value)
+    constants = {ast.unparse(node.target): ast.unparse(node.value) for node in declared}
+    nodes = (node for node in ast.walk(tree) if isinstance(node, (ast.Assign, ast.Call)))
     for node in sorted(nodes, key=lambda node: node.lineno):
         if isinstance(node, ast.Assign):
             meaning = ast.unparse(node.value) if ast.unparse(node.targets[0]) == "meaning" else meaning
         elif ast.unparse(node.func).endswith(("note_guess", "_note", "Guess")):
             given = {keyword.arg for keyword in node.keywords}
             if "is_notice" in given:
-                yield meaning if isinstance(node.args[0], ast.Name) else ast.unparse(node.args[0])
+                first = ast.unparse(node.args[0])
+                yield constants.get(first, meaning) if isinstance(node.args[0], ast.Name) else first
 
 
 def test_each_doubt_has_exactly_one_name_for_waivers() -> None:

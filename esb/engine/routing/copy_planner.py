@@ -126,6 +126,7 @@ class CopyPlanner:
             documents=[],
             lookup_log=context.decisions,
             lookup_versions={},
+            is_waived=self._route.is_waived,
         )
 
     def _plan(self, copy: Message, marks: Copy) -> tuple[NewMessage, PlanContext]:

@@ -9,6 +9,7 @@ from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
 from esb.errors import ExpressionError
+from esb.expressions.cures import find_amount_call, with_call
 from esb.expressions.library.conversions import read_decimal, to_decimal
 from esb.expressions.operators import TypeMismatch, UnreadableValue
 from esb.expressions.values import describe_value
@@ -124,7 +125,8 @@ def decimal(value: Any, decimal_mark: Any = None) -> Decimal:
         return read_decimal(f"{whole}.{fraction}")
     found = _number_pattern(decimal_mark).fullmatch(text)
     if found is None or (found[1] and found[4]):
-        raise UnreadableValue(text, f'is not a number with "{decimal_mark}" before its decimal places')
+        reason = f'is not a number with "{decimal_mark}" before its decimal places'
+        raise UnreadableValue(text, with_call(reason, find_amount_call(text)))
     whole = found[2] if found[2].isdigit() else _NO_DIGIT.sub("", found[2])
     return read_decimal(f"{found[1] or found[4]}{whole}.{found[3] or ''}")
 

@@ -7,6 +7,7 @@ from decimal import ROUND_HALF_EVEN, ROUND_HALF_UP, Decimal, DecimalException
 from typing import Any, Final
 
 from esb.errors import ExpressionError
+from esb.expressions.cures import find_amount_call, with_call
 from esb.expressions.library.time_functions import NS_PER_SECOND, read_duration, write_duration, write_timestamp
 from esb.expressions.operators import (
     EXACT_CONTEXT,
@@ -120,9 +121,9 @@ def to_decimal(value: Any) -> Decimal:
 
 
 def _not_a_number(text: str) -> UnreadableValue:
-    """The error for a string that is no number. If only a comma is in the way, it says how to read the string."""
+    """The error for a string that is no number. It says how to read one with a comma or a currency."""
     if _WITH_COMMA.fullmatch(text) is None:
-        return UnreadableValue(text, "is not a number")
+        return UnreadableValue(text, with_call("is not a number", find_amount_call(text)))
     advice = 'Write decimal(x, ",") for a decimal comma, or decimal(x, ".") for commas between thousands'
     return UnreadableValue(text, f"is not a number. {advice}")
 

@@ -12,6 +12,9 @@ lazy from xml.etree.ElementTree import ParseError, fromstring
 
 import msgspec
 
+from esb.errors import DecodeError
+from esb.message.xml.xml_doctype import split_doctype
+
 ReadsField = Callable[[str], bool]
 """Returns whether the reader of a response looks at the field of this name."""
 
@@ -200,7 +203,7 @@ def _parse(body: bytes) -> Any:
         return None
     content = body.removeprefix(BOM_UTF8).lstrip()
     if content.startswith(b"<"):
-        return _parse_xml(content) if _MAY_FAIL_IN_XML.search(content) and b"<!ENTITY" not in content else None
+        return _parse_xml(content) if _MAY_FAIL_IN_XML.search(content) else None
     return _parse_json(content) if content.startswith((b"{", b"[")) else None
 
 
@@ -218,8 +221,8 @@ def _parse_xml(body: bytes) -> Any:
     The root element, or the content of a SOAP envelope, is only a wrapper unless it is an error itself.
     """
     try:
-        root = fromstring(body.decode(errors="replace"))
-    except ParseError:
+        root = fromstring(split_doctype(body)[1].decode(errors="replace"))
+    except ParseError, DecodeError:
         return None
     for namespace in _SOAP_NAMESPACES:
         root = next(root.iterfind(f"{namespace}Body/*"), root)

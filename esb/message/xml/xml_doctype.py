@@ -12,9 +12,11 @@ _SECTION: Final = rb"<\?.*?\?>|<!--.*?-->"
 _PROLOG: Final = re.compile(rb"(?>\xef\xbb\xbf|[ \t\r\n]+|%b)*+" % _SECTION, re.DOTALL)
 _QUOTED: Final = rb"""(?:"[^"]*+"|'[^']*+')"""
 _DECLARATION: Final = rb"""<!(?:ELEMENT|ATTLIST|NOTATION)\s(?>[^<>"'%%]++|%b)*+>""" % _QUOTED
+_PARAMETER_ENTITY: Final = rb"""<!ENTITY\s++%\s++[^\s<>"'%&]++\s++(?:"[^"%]*+"|'[^'%]*+')\s*+>"""
+"""With a literal value it only extends an external DTD, which is never read. A reference to it stays refused."""
 _DOCTYPE: Final = re.compile(
-    rb"""<!DOCTYPE\s++[^\s<>\[\]"']++(?:\s++(?:SYSTEM|PUBLIC\s*+%b)\s*+%b)?\s*+(?:\[(?>\s++|%b|%b)*+\]\s*+)?>"""
-    % (_QUOTED, _QUOTED, _SECTION, _DECLARATION),
+    rb"""<!DOCTYPE\s++[^\s<>\[\]"']++(?:\s++(?:SYSTEM|PUBLIC\s*+%b)\s*+%b)?\s*+(?:\[(?>\s++|%b|%b|%b)*+\]\s*+)?>"""
+    % (_QUOTED, _QUOTED, _SECTION, _DECLARATION, _PARAMETER_ENTITY),
     re.DOTALL,
 )
 _TO_SPACES: Final = bytes(byte if byte in b"\r\n" else ord(" ") for byte in range(256))
@@ -23,7 +25,7 @@ _TO_SPACES: Final = bytes(byte if byte in b"\r\n" else ord(" ") for byte in rang
 def split_doctype(body: bytes) -> tuple[bytes, bytes]:
     """The DOCTYPE of XML in UTF-8, or b"", and the document with spaces in its place, so that lines stay the same.
 
-    Raises DecodeError for a DOCTYPE with entities, an invalid one, and a second one.
+    Raises DecodeError for a DOCTYPE that uses entities or declares some for texts, an invalid one, and a second one.
     """
     if b"<!DOCTYPE" not in body:
         return b"", body

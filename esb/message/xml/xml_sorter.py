@@ -10,7 +10,8 @@ lazy from xml.parsers import expat
 
 from msgspec import Struct
 
-from esb.errors import DecodeError, EncodeError
+from esb.errors import EncodeError
+from esb.message.xml.xml_doctype import split_doctype
 from esb.message.xml.xml_namespaces import XSI_TYPE, Renamer, start_tag
 from esb.message.xml.xsd_content import Content, SchemaContents, local_name
 from esb.message.xml.xsd_particles import UnclearOrder
@@ -61,9 +62,8 @@ class Sorter:
         parser.EndElementHandler = self._end
         parser.StartNamespaceDeclHandler = lambda prefix, uri: prefixes.setdefault(prefix, []).append(uri)
         parser.EndNamespaceDeclHandler = lambda prefix: prefixes[prefix].pop()
-        parser.EntityDeclHandler = _refuse_entity
         try:
-            parser.Parse(self._document, True)
+            parser.Parse(split_doctype(self._document)[1], True)
         finally:
             del self._parser  # it refers back to this object, and would keep the document until a collection
         return self._result
@@ -140,7 +140,3 @@ class Sorter:
             position = end
         if NO_TEXT.fullmatch(result, position, parent.end):
             result[first:position] = b"".join([pieces[at] for at in order])
-
-
-def _refuse_entity(*_: object) -> None:
-    raise DecodeError("a DOCTYPE with entities is not read", code="M216")

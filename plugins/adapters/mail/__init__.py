@@ -68,7 +68,7 @@ SMTP_TARGET: Final = Component(
 
 def _mail_fields(options: SmtpSource | ImapSource) -> list[str]:
     """Returns the names of the `source` fields that the messages of both mail sources have."""
-    parts = () if options.take == "mail" else ("attachments", "left_out")
+    parts = () if options.take == "mail" else ("attachments", "left_out", "unreadable")
     return [*file_fields(options.unpack), *parts, "from", "to", "cc", "subject", "date", "message_id"]
 
 

@@ -4,7 +4,7 @@ import hashlib
 import html
 import re
 from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Any, Final
 
 from esb_plugins.adapters.mail.headers import UnreadableHeader, check_text, decode_words, encoding_of, mailboxes
@@ -40,25 +40,53 @@ def extract(raw: bytes, content: MailContent) -> list[Incoming]:
 def whole_mail(raw: bytes) -> Incoming:
     """The message of a whole mail. Its `about` lacks the field of a header that cannot be read."""
     headers, _ = read_head(raw)
-    about = {}
-    for field in _FIELDS:
-        with suppress(UnreadableHeader):
-            about[field] = _read_field(headers, field)
+    about = _read_fields(headers)
+    about.pop("unreadable", None)
     return _incoming(about, headers, raw, "", "message/rfc822")
+
+
+def _read_fields(headers: Mapping[str, str]) -> dict[str, Any]:
+    """The fields of `source` for the headers of a mail.
+
+    A header that does not fit its charset is moved to `unreadable`, with `\\xe4` for an unknown byte. It then holds
+    only a route that reads it.
+    """
+    about: dict[str, Any] = {}
+    for field in _FIELDS:
+        try:
+            about[field] = _read_field(headers, field)
+        except UnreadableHeader:
+            raw = headers[field.replace("_", "-")].encode(errors="surrogateescape")
+            about.setdefault("unreadable", {})[field] = repr(raw)[2:-1]
+    return about
 
 
 def _extract_parts(mail: MailPart, entries: Sequence[Entry], content: MailContent) -> list[Incoming]:
     taken = [entry for entry in entries if not entry.reason]
-    about = {field: _read_field(mail.headers, field) for field in _FIELDS} | {
-        "attachments": [entry.name for entry in entries if entry.is_file],
-        "left_out": [str(entry) for entry in entries if entry.reason],
-    }
+    names = [entry.name for entry in entries if entry.is_file]
+    about = _read_fields(mail.headers)
+    if all(entry.part.has_readable_name for entry in entries if entry.is_file):
+        about["attachments"] = names
+    else:
+        about.setdefault("unreadable", {})["attachments"] = names
+    about["left_out"] = [str(entry) for entry in entries if entry.reason]
     if content.take == "text":
         return [_incoming(about, mail.headers, *_text([entry.part for entry in taken]))]
     if not taken:
-        raise _nothing_fits(content, about["attachments"], [str(entry) for entry in entries if entry.part.name])
+        raise _nothing_fits(content, names, [str(entry) for entry in entries if entry.part.name])
     _check_description(about, len(taken))
-    return [_incoming(about, mail.headers, payload(entry.part), entry.name, _media_type(entry.part)) for entry in taken]
+    return [_attachment(about, mail, entry, content) for entry in taken]
+
+
+def _attachment(about: dict[str, Any], mail: MailPart, entry: Entry, content: MailContent) -> Incoming:
+    """The message of an attachment. It lacks a name that cannot be read, except that an archive needs its ending."""
+    message = _incoming(about, mail.headers, payload(entry.part), entry.name, _media_type(entry.part))
+    if entry.part.has_readable_name or is_unpacked(entry.name, content.unpack):
+        return message
+    fields = {key: value for key, value in message.about.items() if key != "name"}
+    fields["unreadable"] = {**about.get("unreadable", {}), "name": entry.name}
+    headers = {key: value for key, value in message.headers.items() if key != "x-file-name"}
+    return replace(message, about=fields, headers=headers)
 
 
 def _nothing_fits(content: MailContent, names: Sequence[str], others: Sequence[str] = ()) -> MessageError:
@@ -79,14 +107,14 @@ def _check_description(about: Any, count: int) -> None:
 async def with_members(found: list[Incoming], content: MailContent, context: Context) -> AsyncIterator[list[Incoming]]:
     """Yields the messages of a mail with the files of each archive in its place, until the block ends: all files of an
     archive that fits `match`, and the fitting files of another one. Raises MessageError, and OSError for the disk."""
-    if not any(is_unpacked(message.about["name"], content.unpack) for message in found):
+    if not any(is_unpacked(message.about.get("name", ""), content.unpack) for message in found):
         yield found
         return
     async with AsyncExitStack() as stack:
         taken = []
         others = []
         for message in found:
-            if not is_unpacked(message.about["name"], content.unpack):
+            if not is_unpacked(message.about.get("name", ""), content.unpack):
                 taken.append(message)
                 continue
             for member in await stack.enter_async_context(unpacked(message, content.unpack, context)):

@@ -6,6 +6,7 @@ other results in each version of Python.
 
 import binascii
 import re
+from collections.abc import Callable
 from itertools import groupby
 from typing import Final
 from urllib.parse import unquote_to_bytes
@@ -73,6 +74,15 @@ def decode_header_text(raw: bytes, label: str, header: str) -> str:
         raise UnreadableHeader(header, label) from None
 
 
+def _decode_or_keep(raw: bytes, label: str, header: str) -> str:
+    """Decodes a piece of a header. If it does not fit its label, it keeps its ASCII, and `check_text` refuses it."""
+    try:
+        return decode_header_text(raw, label, header)
+    except UnreadableHeader:
+        text = raw.replace(b"\0", b"").decode("ascii", "surrogateescape")
+        return text if _UNDECLARED.search(text) else f"\udcff{text}"
+
+
 def check_text(text: str, header: str) -> str:
     """Checks a piece of a header, and returns it unchanged.
 
@@ -88,7 +98,7 @@ def decode_words(text: str, header: str) -> str:
 
     Words with invalid Base64 stay.
     """
-    decoded = _WORDS.sub(lambda run: _decode_run(run[0], header), check_text(text, header))
+    decoded = _WORDS.sub(lambda run: _decode_run(run[0], header, decode_header_text), check_text(text, header))
     return re.sub(r"[\x00-\x1f\x7f]", " ", decoded).encode(errors="replace").decode()
 
 
@@ -100,14 +110,23 @@ def decode_valid_words(text: str) -> str:
         return text
 
 
-def _decode_run(run: str, header: str) -> str:
+def decode_name(text: str) -> tuple[str, bool]:
+    """Decodes a file name, and says whether it is readable. If not, it has U+FFFD for each unknown byte."""
+    try:
+        return decode_words(text, "a file name"), True
+    except UnreadableHeader:
+        decoded = _WORDS.sub(lambda run: _decode_run(run[0], "", _decode_or_keep), text)
+        return re.sub(r"[\x00-\x1f\x7f\ud800-\udfff]", "\ufffd", decoded), False
+
+
+def _decode_run(run: str, header: str, decode: Callable[[bytes, str, str], str]) -> str:
     """Decodes a run of adjacent encoded words.
 
     Their bytes are joined first: some programs divide a letter between two.
     """
     try:
         return "".join(
-            decode_header_text(b"".join(_word_bytes(kind, text) for _, kind, text in words), label, header)
+            decode(b"".join(_word_bytes(kind, text) for _, kind, text in words), label, header)
             for label, words in groupby(_WORD.findall(run), lambda word: word[0].lower())
         )
     except ValueError:
@@ -118,9 +137,12 @@ def _word_bytes(kind: str, text: str) -> bytes:
     return binascii.a2b_qp(text.encode(), header=True) if kind in "qQ" else binascii.a2b_base64(f"{text}==")
 
 
-def parameters(header: str) -> dict[str, str]:
-    """The parameters of a header by their names in lower case. The form of RFC 2231 wins over the plain one. Raises
-    UnreadableHeader."""
+def parameters(header: str, *, is_strict: bool = True) -> dict[str, str]:
+    """The parameters of a header by their names in lower case. The form of RFC 2231 wins over the plain one.
+
+    Raises UnreadableHeader for a value that does not fit its charset. Without `is_strict` it is returned in a form that
+    `check_text` refuses.
+    """
     plain: dict[str, str] = {}
     sections: dict[str, dict[int, tuple[bool, str]]] = {}
     for name, number, star, quoted, bare in _PARAMETER.findall(header):
@@ -129,11 +151,15 @@ def parameters(header: str) -> dict[str, str]:
             sections.setdefault(name.lower(), {})[int(number or 0)] = bool(star), value
         else:
             plain.setdefault(name.lower(), value)
-    return plain | {name: _join_sections([found[key] for key in sorted(found)]) for name, found in sections.items()}
+    decode = decode_header_text if is_strict else _decode_or_keep
+    for name, found in sections.items():
+        raw, label = _join_sections([found[key] for key in sorted(found)])
+        plain[name] = decode(raw, label, "a file name or another parameter")
+    return plain
 
 
-def _join_sections(sections: list[tuple[bool, str]]) -> str:
-    """Joins and decodes the sections of one parameter in the form of RFC 2231."""
+def _join_sections(sections: list[tuple[bool, str]]) -> tuple[bytes, str]:
+    """Joins the sections of one parameter in the form of RFC 2231, and returns its bytes and their charset label."""
     label = ""
     is_encoded, first = sections[0]
     if is_encoded and first.count("'") >= 2:
@@ -142,7 +168,7 @@ def _join_sections(sections: list[tuple[bool, str]]) -> str:
     for is_quoted, text in [(is_encoded, first), *sections[1:]]:
         piece = text.encode(errors="surrogateescape")
         raw += unquote_to_bytes(piece) if is_quoted else piece
-    return decode_header_text(raw, label, "a file name or another parameter")
+    return raw, label
 
 
 def mailboxes(header: str) -> list[str]:

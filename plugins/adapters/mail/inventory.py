@@ -6,6 +6,7 @@ from typing import Final
 from urllib.parse import unquote
 
 from esb_plugins.adapters.mail import tnef
+from esb_plugins.adapters.mail.headers import UnreadableHeader
 from esb_plugins.adapters.mail.mime import MailPart, parse_part, payload, split_parts, text_of
 from esb_plugins.adapters.mail.options import MailContent
 from msgspec import Struct
@@ -161,6 +162,8 @@ class _Walk:
         entry = Entry(part, is_file=True)
         if self._content.take == "text":
             return replace(entry, reason="it is an attachment, and the source takes the text")
+        if not part.has_readable_name and self._content.needs_whole_name:
+            raise UnreadableHeader("a file name", "")
         return entry if self._content.takes(entry.name) else replace(entry, reason=self._content.mismatch)
 
     def _multipart(self, part: MailPart, depth: int) -> list[Entry]:

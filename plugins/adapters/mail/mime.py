@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from esb_plugins.adapters.mail.headers import TAKE_WHOLE, check_text, decode_words, encoding_of, parameters
+from esb_plugins.adapters.mail.headers import TAKE_WHOLE, check_text, decode_name, encoding_of, parameters
 from esb_plugins.adapters.mail.japanese_signs import WINDOWS_SIGNS
 from msgspec import Struct
 
@@ -38,7 +38,10 @@ _UUENCODED: Final = re.compile(rb"^begin [0-7]+ .*\n", re.MULTILINE)
 
 class MailPart(Struct, frozen=True, kw_only=True):
     """A mail, or a part of one. `headers` has those that esb reads. `kind` is the media type in lower case, `options`
-    are its parameters. `name` is the file name without folders, or empty. `body` is still in its transfer encoding."""
+    are its parameters. `name` is the file name without folders, or empty. `body` is still in its transfer encoding.
+
+    Without `has_readable_name` the name does not fit its charset, and only its ASCII is known.
+    """
 
     kind: str
     body: memoryview
@@ -46,6 +49,7 @@ class MailPart(Struct, frozen=True, kw_only=True):
     options: Mapping[str, str] = {}
     name: str = ""
     is_attached: bool = False
+    has_readable_name: bool = True
 
     @property
     def charset(self) -> str:
@@ -62,14 +66,16 @@ def parse_part(data: bytes | memoryview, default_kind: str = "text/plain") -> Ma
     media = headers.get("content-type", "")
     disposition = headers.get("content-disposition", "")
     kind = check_text(re.split(r"[;\s(]", media)[0].lower(), "a Content-Type")
-    options = parameters(media)
-    name = parameters(f";{disposition}").get("filename") or options.get("name", "")
+    options = parameters(media, is_strict=False)
+    written_name = parameters(f";{disposition}", is_strict=False).get("filename") or options.get("name", "")
+    name, is_readable = decode_name(written_name)
     return MailPart(
         kind=kind if kind.count("/") == 1 else default_kind,
         body=body,
         headers=headers,
         options=options,
-        name=base_name(decode_words(name, "a file name")),
+        name=base_name(name),
+        has_readable_name=is_readable,
         is_attached=disposition.lower().startswith("attachment"),
     )
 

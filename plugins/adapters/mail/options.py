@@ -229,6 +229,11 @@ class MailContent(Struct, frozen=True):
         return self.fits(name) or is_unpacked(name, self.unpack)
 
     @property
+    def needs_whole_name(self) -> bool:
+        """Whether the letters outside ASCII, or their number, can decide whether a name fits `match`."""
+        return any(not pattern.isascii() or "?" in pattern or "[!" in pattern for pattern in self.patterns)
+
+    @property
     def mismatch(self) -> str:
         """The reason that is given for an attachment whose name does not fit the option `match`."""
         return f"it does not fit {' or '.join(self.patterns)} (option match)"

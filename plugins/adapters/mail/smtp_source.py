@@ -410,10 +410,11 @@ def _source_id(message: Incoming, number: int, recipients: Sequence[str]) -> str
     Some devices use one Message-ID for all their mails, so that more must be equal. Without a Message-ID there is no
     id: two equal mails are two mails.
     """
-    if not message.about.get("message_id"):
+    unreadable = message.about.get("unreadable", {})
+    if not message.about.get("message_id") and "message_id" not in unreadable:
         return None
     facts = [message.about.get(name) for name in ("message_id", "date", "from", "subject", "name", "sha256")]
-    return hashlib.sha256(repr([*facts, number, sorted(recipients)]).encode()).hexdigest()
+    return hashlib.sha256(repr([*facts, *unreadable.items(), number, sorted(recipients)]).encode()).hexdigest()
 
 
 def _host(session: Session) -> str:

@@ -16,9 +16,17 @@ from esb_plugins.formats.xml.layouts import Layout, Layouts
 from esb_plugins.formats.xml.markup import divide_sections, respell_markup
 from esb_plugins.formats.xml.read_names import Namespace, Path, ReadNames
 from esb_plugins.formats.xml.reader import MIXED_KEY, TEXT_KEY
+from esb_plugins.formats.xml.renaming import advise_renaming
 from esb_plugins.formats.xml.tree_keys import BUILT_IN, XSI
 from esb_plugins.formats.xml.value_prefixes import declare_value_prefixes
-from esb_plugins.formats.xml.written_names import KeptNames, NewNames, encoding_label, split_declarations
+from esb_plugins.formats.xml.written_names import (
+    InvalidName,
+    KeptNames,
+    NewNames,
+    encoding_label,
+    is_name,
+    split_declarations,
+)
 from esb_plugins.formats.xml.written_values import SPECIAL_IN_ATTRIBUTE, escape, plain_text
 from msgspec import Struct
 
@@ -104,7 +112,10 @@ class Writer:
             self._write_jsonml(out, tree, names, place="body", depth=options.depth)
         else:
             key, value = self.split_root(tree)
-            self._write_element(out, key, value, names, separator, place=f"body.{key}", depth=options.depth)
+            try:
+                self._write_element(out, key, value, names, separator, place=f"body.{key}", depth=options.depth)
+            except InvalidName as error:
+                raise InvalidName(error.key, error.place or "", advise_renaming(tree, error.key, is_name)) from None
         if not out:
             raise EncodeError("the root is null and would be left out", code="M294", place="body")
         out[0] += names.root_declarations(out[0])

@@ -22,6 +22,19 @@ _URI: Final = re.compile("[^\x00-\x20\ud800-\udfff\ufffe\uffff]*")
 _RESERVED_URIS: Final = (BUILT_IN["xml"], "http://www.w3.org/2000/xmlns/")
 
 
+class InvalidName(EncodeError):
+    """The `key` of a field cannot be the name of an element or attribute. `advice` is appended to the message."""
+
+    def __init__(self, key: str, place: str, advice: str = "") -> None:
+        super().__init__(f"{key[:60]!r} is no name for an element or attribute{advice}", code="M224", place=place)
+        self.key = key
+
+
+def is_name(key: str) -> bool:
+    """Whether a key is an XML name, with or without a prefix."""
+    return all(map(_LOCAL_NAME.fullmatch, key.split(":", 1)))
+
+
 def is_declaration(key: str) -> bool:
     """Returns whether the key of a tree is `@xmlns` or `@xmlns:PREFIX`."""
     return key.partition(":")[0] == "@xmlns"
@@ -153,15 +166,15 @@ class NewNames:
 
         Raises EncodeError for an invalid name, and for an unknown prefix unless `is_known`.
         """
-        prefix, colon, local = key.rpartition(":")
+        prefix, _, local = key.rpartition(":")
         is_declared = not prefix or is_known or prefix in self.namespaces
         if is_declared and key in self._valid.by_prefix.get(prefix, ()):
             return prefix, local
         if "xmlns" in (prefix, key):
             hint = 'Give the write step namespaces = { default = "urn:...", PREFIX = "urn:..." }'
             raise EncodeError(f"{key[:60]!r} is no name for an element or attribute. {hint}", code="M224", place=place)
-        if not _LOCAL_NAME.fullmatch(local) or (colon and not _LOCAL_NAME.fullmatch(prefix)):
-            raise EncodeError(f"{key[:60]!r} is no name for an element or attribute", code="M224", place=place)
+        if not is_name(key):
+            raise InvalidName(key, place)
         if not is_declared:
             message = f'"{key[:60]}": the prefix "{prefix}" is not under [namespaces]'
             raise EncodeError(message, code="M224", place=place)

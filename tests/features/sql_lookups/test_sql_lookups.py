@@ -180,9 +180,9 @@ async def test_rows_that_the_lookup_cannot_use_change_nothing(folder: Path) -> N
         await until_named(bus, "Bolt")
         [saved] = (folder / "var" / "lookup-rows").glob("*.rows")
         before = saved.read_bytes()
-        await asyncio.to_thread(sell, folder, BOLT, BOLT)
+        await asyncio.to_thread(sell, folder, BOLT, ("A-2", "Nut", "dear"))
         await until(lambda: lookup_problem(bus))
-        assert 'the key "A-1" is already in row' in lookup_problem(bus)
+        assert '"dear" is not a number' in lookup_problem(bus)
         assert (saved.read_bytes(), len(bus.config.lookups["products"].rows)) == (before, 2)
 
 

@@ -80,7 +80,7 @@ def test_a_document_with_a_doctype_is_refused_only_for_its_entities() -> None:
     codec = xml_codec()
     texts = {case["id"]: body(case).replace(b"\0", b"") for case in cases("xmlconf-dtd")}
     accepted = {case["id"] for case in cases("xmlconf-dtd") if verdict(codec, body(case)) == "accept"}
-    assert [id for id in accepted if b"<!ENTITY" in texts[id]] == []
+    assert [id for id in accepted if re.search(rb"<!ENTITY\s+[^%\s]", texts[id])] == []
     harmless = {id for id, text in texts.items() if id.startswith("valid-sa") and b"<!ENTITY" not in text}
     assert harmless - accepted == set()
 

@@ -23,7 +23,7 @@ UNVERIFIED = "it is a signature, which esb does not verify"
 
 def files(mail: bytes, *patterns: str) -> tuple[dict[str, bytes], list[str]]:
     messages = extract(mail, MailContent("attachments", patterns or ("*",)))
-    return {message.about["name"]: message.body for message in messages}, messages[0].about["left_out"]
+    return {message.about.get("name"): message.body for message in messages}, messages[0].about["left_out"]
 
 
 def text(mail: bytes) -> tuple[str, list[str]]:

@@ -28,27 +28,27 @@ def test_a_file_name_is_read_in_each_spelling(name: bytes) -> None:
 
 
 @pytest.mark.parametrize(
-    ("header", "cause", "field"),
+    ("header", "field"),
     [
-        (b"Subject: Gr\xf6\xdfe", "the header Subject of the mail is not in utf-8", "subject"),
-        (b"Subject: =?utf-8?q?Gr=F6=DFe?=", "the header Subject of the mail is not in utf-8", "subject"),
-        (b"Subject: =?x-own?q?=B0=A1?=", "the header Subject of the mail is not in x-own", "subject"),
-        (b"Subject: \x1b$B@A\x1b(B", "the header Subject", "subject"),
-        (b"From: j\xf6rg@example.org", "the header From", "from"),
-        (b"To: \x1b$B@A,B@A\x1b(B <a@example.org>", "the header To", "to"),
-        (b"Message-ID: <\xe4@example.org>", "the header Message-Id", "message_id"),
-        (b'Content-Disposition: attachment; filename="Gr\xf6\xdfe.csv"', "a file name", ""),
-        (b"Content-Disposition: attachment; filename*=utf-8''Gr%F6%DFe.csv", "a file name", ""),
+        (b"Subject: Gr\xf6\xdfe", "subject"),
+        (b"Subject: =?utf-8?q?Gr=F6=DFe?=", "subject"),
+        (b"Subject: =?x-own?q?=B0=A1?=", "subject"),
+        (b"Subject: \x1b$B@A\x1b(B", "subject"),
+        (b"From: j\xf6rg@example.org", "from"),
+        (b"To: \x1b$B@A,B@A\x1b(B <a@example.org>", "to"),
+        (b"Message-ID: <\xe4@example.org>", "message_id"),
+        (b'Content-Disposition: attachment; filename="Gr\xf6\xdfe.csv"', "name"),
+        (b"Content-Disposition: attachment; filename*=utf-8''Gr%F6%DFe.csv", "name"),
     ],
 )
-def test_a_header_outside_of_its_charset_is_never_guessed(header: bytes, cause: str, field: str) -> None:
+def test_a_header_outside_of_its_charset_is_never_guessed(header: bytes, field: str) -> None:
     mail = header + b"\r\nContent-Type: text/csv\r\n\r\na;b\r\n"
-    with pytest.raises(MessageError, match=f'{cause}.*write take = "mail"') as caught:
-        extract(mail, FILES)
-    assert caught.value.code == "M213"
+    (message,) = extract(mail, FILES)
+    assert field not in message.about
+    assert field in message.about["unreadable"]
     (whole,) = extract(mail, MailContent("mail", ("*",)))
     assert whole.body == mail
-    assert field not in whole.about
+    assert not whole.about.get(field)
 
 
 def test_a_wrong_byte_in_the_name_before_an_address_does_no_harm() -> None:

@@ -232,14 +232,14 @@ route.r = {{ from = {{ smtp = "{address}", quota = "1/d" }}, to = ["out"] }}
         assert sorted(bus.targets["out"].bodies) == [b"a", b"b"]
 
 
-async def test_a_mail_with_an_unreadable_header_is_quarantined_whole_with_its_cause() -> None:
+async def test_a_mail_whose_unreadable_name_may_fit_match_is_quarantined_whole_with_its_cause() -> None:
     port = free_port()
     text = f"""esb = 2
 defaults.owner = "a"
 target.out.memory = "out"
-route.r = {{ from = {{ smtp = "127.0.0.1:{port}" }}, to = ["out"] }}
+route.r = {{ from = {{ smtp = "127.0.0.1:{port}", match = "Größe.csv" }}, to = ["out"] }}
 """
-    mail = b"Subject: Gr\xf6\xdfe\r\nMessage-ID: <1@example.org>\r\nContent-Type: text/csv\r\n\r\na;b\r\n"
+    mail = b"Message-ID: <1@example.org>\r\nContent-Type: text/csv; name=Gr\xf6\xdfe.csv\r\n\r\na;b\r\n"
     async with open_harness(text, sources=True) as bus:
         await until(lambda: is_open(port))
         assert [(await send(port, mail))[:3] for _ in range(2)] == ["250", "250"]
@@ -247,5 +247,5 @@ route.r = {{ from = {{ smtp = "127.0.0.1:{port}" }}, to = ["out"] }}
         query = "SELECT state, reason, data FROM message JOIN body ON body.id = message.body"
         [(state, reason, body)] = await bus.bus.store.query(lambda db: db.execute(query).fetchall())
         assert (state, body) == ("quarantined", mail)
-        assert "the header Subject of the mail is not in utf-8" in reason
+        assert "a file name of the mail is not in utf-8" in reason
         assert bus.targets["out"].bodies == []

@@ -16,12 +16,15 @@ HARMLESS = [
     "<!DOCTYPE cXML>",
     f'<?xml version="1.0"?>\n<!-- an order -->\n{EXTERNAL}\n',
     f"<!-- {EXTERNAL} -->",
+    """<!DOCTYPE cXML SYSTEM "a.dtd" [<!ENTITY % OWN "(UDX.A?)"> <!ENTITY % b '<!ELEMENT b ANY>'>]>""",
     "<!DOCTYPE cXML PUBLIC '-//shop//order' 'a>b.dtd' [\n<!-- it's ]> --><!ATTLIST Item n CDATA #IMPLIED>]>",
     f"<!DOCTYPE cXML [{''.join(f'<!ELEMENT e{n} (#PCDATA)>' for n in range(100))}]>",
 ]
 REFUSED = [
     f'<!DOCTYPE cXML [<!ENTITY a "b">]>{ORDER}',
-    f'<!DOCTYPE cXML [<!ENTITY % a "">]>{ORDER}',
+    f'<!DOCTYPE cXML [<!ENTITY % a "">%a;]>{ORDER}',
+    f'<!DOCTYPE cXML [<!ENTITY % a SYSTEM "a.dtd">]>{ORDER}',
+    f'<!DOCTYPE cXML [<!ENTITY % a ""><!ENTITY b "c">]>{ORDER}',
     f'{EXTERNAL}<!DOCTYPE cXML [<!ENTITY a "b">]>{ORDER}',
     f"{EXTERNAL}<cXML><Item>S&auml;ge</Item></cXML>",
     f'{EXTERNAL}<cXML><Item n="&auml;">a</Item></cXML>',
