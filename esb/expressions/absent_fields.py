@@ -6,6 +6,7 @@ from typing import Any, Final, NamedTuple
 
 from esb.expressions.body_reads import ANY_KEY, Keys, Read
 from esb.expressions.tree_access import MAP_TYPES
+from esb.message.shapes.rivals import list_rivals
 from esb.message.shapes.shape import Shape
 from esb.message.trees.absent_list import is_misspelling
 from esb.message.trees.tree_rules import TreeRules
@@ -67,10 +68,15 @@ class BodyUse:
         """Whether an expression says that the field may be missing."""
         return path in self._guarded
 
-    def optional_names(self, reads: Iterable[Read]) -> set[str]:
-        """The names in these reads that a contract of the body declares as optional."""
+    def optional_paths(self, reads: Iterable[Read]) -> set[Keys]:
+        """The paths in these reads, from `body` on, whose last name a contract of the body declares as optional."""
         paths = {path for read in reads for path in read.paths}
-        return {name for shape in self.shapes for path in paths for name in _optional_along(shape, path)}
+        return {found for shape in self.shapes for path in paths for found in _optional_along(shape, path)}
+
+    def has_unread_rival(self, path: Keys) -> bool:
+        """Whether a contract has another branch in the place of a field, of which no expression names anything."""
+        rivals = (others for shape in self.shapes for _, others in list_rivals(shape.at(path[:-1]), path[-1]))
+        return any(self._named.isdisjoint((*path[:-1], name) for name in others) for others in rivals)
 
     def item_fields(self, path: Keys) -> set[str]:
         """The fields that expressions read of the items of a list, without the optional ones if there are others."""
@@ -112,14 +118,14 @@ class BodyUse:
         return Absence(path, meant, is_list, path in self._guarded) if meant or (is_list and beside) else None
 
 
-def _optional_along(shape: Shape, path: Keys) -> Iterator[str]:
-    """Yields the names of a path that a shape declares, and does not require. A root element is never optional."""
-    for name in path:
+def _optional_along(shape: Shape, path: Keys) -> Iterator[Keys]:
+    """Yields the starts of a path that a shape declares, and does not require. A root element is never optional."""
+    for end, name in enumerate(path, 1):
         field = shape.field(name.rpartition(":")[2])
         if field is None:
             return
         if not field.least and not shape.is_xml_body:
-            yield name
+            yield "body", *path[:end]
         shape = field.shape
 
 

@@ -49,7 +49,7 @@ _MAX_REFERENCES: Final = 32
 _GUARDS: Final = ("has", "default", "optional", "presence")
 _PASS_ALL: Final = frozenset({"dyn", "optional.of", "optional.ofNonZeroValue", "value", "orValue", "or", "+", "zip"})
 """Functions whose result is made of their arguments as they are."""
-_PASS_FIRST: Final = frozenset({"flatten", "slice", "reverse", "first", "last", "take", "chunk"})
+_PASS_FIRST: Final = frozenset({"required", "flatten", "slice", "reverse", "first", "last", "take", "chunk"})
 _ONLY_COUNT: Final = frozenset({"size", "count", "hasValue"})
 """Functions that use no field within their argument."""
 

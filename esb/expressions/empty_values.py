@@ -55,8 +55,12 @@ def _is_absent_name(error: Exception, scope: Any) -> bool:
         return False
     if TREE_RULES[body_scope(scope).format].numbered and (name.isdigit() or name.isupper()):
         return False
-    owner = getattr(error, "owner", None)
-    return isinstance(owner, Mapping) or not has_no_value(owner)
+    return not is_empty_parent(getattr(error, "owner", None))
+
+
+def is_empty_parent(owner: Any) -> bool:
+    """Whether a value is null, nil or empty, so that all its fields are empty. An object without fields lacks them."""
+    return has_no_value(owner) and (bool(owner) or not isinstance(owner, Mapping))
 
 
 def zero_if_empty(value: Any) -> Any:

@@ -14,7 +14,7 @@ from esb.errors import ExpressionError, MessageError, MissingField, Problem, cou
 from esb.expressions.checks.suggestions import did_you_mean, is_money
 from esb.expressions.generation.path_codegen import field_chain
 from esb.expressions.library.functions import Function
-from esb.expressions.no_value import NoValue
+from esb.expressions.no_value import NoValue, RequiredValue
 from esb.expressions.operators import InexactMismatch, TypeMismatch, UnreadableValue
 from esb.expressions.repetitions import several_messages
 from esb.expressions.running_part import GeneratedLine
@@ -177,6 +177,8 @@ class ErrorMapper:
             return self._missing_field(node, error.owner, error.key)
         if isinstance(error, NoValue):
             return self._no_value_error(node, error.argument)
+        if isinstance(error, RequiredValue) and isinstance(node, Call):
+            return RequiredValue(self._source(node.arguments[0]), self._text, node.arguments[0].start)
         if isinstance(error, TypeMismatch):
             return self._mismatch_error(error, node)
         if isinstance(error, UnreadableValue) and node is not None:

@@ -21,6 +21,13 @@ class NoValue(MissingField):
         self.argument = argument
 
 
+class RequiredValue(MissingField):
+    """The argument of `required`, which is written as `place`, has no value."""
+
+    def __init__(self, place: str = "a field", text: str = "", offset: int = 0) -> None:
+        super().__init__(f"{place} is required, but has no value", text=text, offset=offset, place=place)
+
+
 def is_absent(error: ExpressionError) -> bool:
     """Whether an error says only that a field has no value. A name that stands beside its other spelling is a mistake,
     and so is a key that a table lacks."""
@@ -55,6 +62,13 @@ def has_no_text(value: Any) -> bool:
     Unlike for `has_no_value`, `<Total currency="EUR"/>` is.
     """
     return has_no_value(operand_text(value))
+
+
+def required(value: Any) -> Any:
+    """`required(x)`: the value itself. Raises MissingField if it is empty, also in a field that would be null."""
+    if has_no_text(unwrap_optional(value)):
+        raise RequiredValue
+    return value
 
 
 def text_or_element(element: Any, fallback: Any) -> Any:

@@ -47,6 +47,12 @@ class Program(Protocol):
         """Evaluates over a message with the variable `item`. `names` are the keys of the path of its list."""
         ...
 
+    def as_field(self, name: str, /) -> Program:
+        """Returns the expression as that of a body's field with this last name. Like a field of a map, it gives null
+        if the one value that it copies or converts is empty.
+        """
+        return self
+
 
 class Text(Protocol):
     """A compiled template, filled from a message or from plain variables. `quote` escapes each value: `"url"`,

@@ -29,7 +29,7 @@ class CommaScope(BodyScope):
         ("padLeft(body, 4, 0)", {"@unit": "kg", "#text": "-7"}, "-007"),
         ("padLeft(body, 4, '0')", "-A", "00-A"),
         ("padLeft('7', body)", "3", "  7"),
-        ("padRight(body, 5, 'ab')", None, "ababa"),
+        ("padRight(body, 5, '.-')", None, ".-.-."),
         ("padRight(body, 2)", "long", "long"),
         ("[left(body, 0), right(body, 0), right(body, 2)]", 1234, ["", "", "34"]),
         ("[before(body, '-'), after(body, '-')]", "a", ["a", ""]),

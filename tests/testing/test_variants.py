@@ -48,11 +48,11 @@ ORDER = (
 )
 XML_READ = '{ read = "xml", shape = "order@1" }'
 XML_MAP = """id = 'body.Order.Id'
-mail = 'body.Order.Mail.lowerAscii()'
+mail = 'required(body.Order.Mail).lowerAscii()'
 day = 'body.Order.Day'
 lines = { each = 'body.Order.Line', map = "line" }
 [map.line]
-unit = 'item["@unit"]'
+unit = 'required(item["@unit"])'
 twice = 'item.Qty * 2'
 """
 XML_CAUSES = [

@@ -187,7 +187,7 @@ class ColumnCollector:
     def _add_number(self, node: Any, scope: Lineage) -> None:
         """Notes the column that this argument of a conversion to a number reads, if it is one."""
         match node:
-            case Macro(name="default", operand=value):
+            case Macro(name="default", operand=value) | Call(name="required", arguments=(value,)):
                 self._add_number(value, scope)
             case Select(operand=row, field=name) | Index(operand=row, index=Constant(value=str(name))):
                 owner = self._add_node(row, scope)

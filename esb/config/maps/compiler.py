@@ -11,6 +11,7 @@ from esb.config.maps.mapping import CompiledMap, InnerMap, MappedField, MappedLi
 from esb.errors import OptionError
 from esb.expressions import Environment
 from esb.expressions.generation.repetition_codegen import item_path_of
+from esb.expressions.null_fields import NullableField
 from esb.expressions.selectors import EVERY
 from esb.expressions.values import type_name
 from esb.message.trees.item_scope import ONE_ITEM
@@ -92,7 +93,10 @@ class MapCompiler:
             program = compiled(value.text, types)
             source = item_path_of(program.tree, {})
             maker = makers.get(source[0]) if source[1:] == (ONE_ITEM,) else None
-            return replace(field, program=program.with_all_matches() if entry.role == "let" else program, maker=maker)
+            if entry.role == "let":
+                return replace(field, program=program.with_all_matches(), maker=maker)
+            nullable = NullableField.of(entry.path[-1], program) if entry.role == "field" else None
+            return replace(field, program=program, maker=maker, nullable=nullable)
         by = tuple(compiled(key.text, {**types, **item_variables(is_grouped=False)}) for key in value.by)
         inner_types = {**types, **item_variables(is_grouped=bool(by))}
         inner = cache(partial(self._compile, value.map, inner_types, makers, is_for_items=True))

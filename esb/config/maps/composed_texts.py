@@ -16,7 +16,7 @@ from esb.message.values.typed_values import ComposedText
 type Places = bool | Mapping[str, Places]
 """Whether a value is composed, or the same for each field of an object. A list has the places of its items."""
 _BESIDE_THE_BODY: Final = ("var", "header", "source", "message")
-_KEEP_A_COPY: Final = ("trim", "squeeze", "replace", "default", "optional", "orValue")
+_KEEP_A_COPY: Final = ("trim", "squeeze", "replace", "default", "optional", "orValue", "required")
 
 
 def respells_numbers(config: Config) -> bool:

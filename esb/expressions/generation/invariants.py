@@ -29,7 +29,7 @@ ITEM_VARIABLES: Final = frozenset(("item", "index"))
 MEMO_LINE: Final = " c = memo_of(s)"
 """The first line of a function that keeps values."""
 _QUICK_FUNCTIONS: Final = frozenset(
-    ("int", "decimal", "double", "string", "bool", "dyn", "size", "hasValue", "orValue")
+    ("int", "decimal", "double", "string", "bool", "dyn", "size", "hasValue", "orValue", "required")
 )
 """Functions that take no longer than a look into the memo."""
 _BINDINGS: Final = frozenset(("bind", "optMap", "optFlatMap"))

@@ -1,4 +1,6 @@
-"""Functions that cut and fill texts. None of them fails for a text that is too short."""
+"""Functions that cut and fill texts. None of them fails for a text that is too short, but an empty one is not filled
+with digits or letters.
+"""
 
 import re
 from typing import Any, Final
@@ -7,6 +9,7 @@ from esb.errors import ExpressionError
 from esb.expressions.library.argument_values import NUMBER_OR_TEXT, count_argument, text_argument
 from esb.expressions.library.functions import Function
 from esb.expressions.library.text_functions import text_too_long
+from esb.expressions.no_value import NoValue
 from esb.expressions.operators import MAX_LENGTH
 from esb.message.values.value_rules import has_no_value
 
@@ -34,6 +37,8 @@ def _padding(text: str, width: Any, filler: Any, function: str) -> str:
     letters = text_argument(filler, function, 2)
     if not letters:
         raise ExpressionError(f"{function}() cannot fill with an empty string", code="M258")
+    if not text.strip() and any(map(str.isalnum, letters)):
+        raise NoValue  # `0000` would look like a value
     if wanted > MAX_LENGTH:
         raise text_too_long(f"{function}()")
     lacking = max(wanted - len(text), 0)

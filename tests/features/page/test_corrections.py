@@ -53,7 +53,7 @@ async def save_cells(bus: PageBus, name: str, *cells: str) -> None:
     [
         ("int(body.qty)", "C-5,x,"),
         ("int(body.qty)", "x,x,"),
-        ("int(body.qty)", "C-5,,"),
+        ("int(required(body.qty))", "C-5,,"),
         ('decimal(body["qty"])', "x,x,"),
         ("6 / int(body.qty)", "C-5,0,"),
         ('date(body.qty, "%d.%m.%Y")', "C-5,31.02.2027,"),

@@ -138,23 +138,16 @@ async def test_a_branch_without_a_counterpart_stays_refused(schema: str, rules: 
     assert await bench.result(content) == "refused"
 
 
-@pytest.mark.parametrize(
-    ("schema", "rule", "company"),
-    [
-        (group("B", IDS, 'minOccurs="0"'), "body.D.B.Person", "<B><Company>C2</Company></B>"),
-        (choice(text("Person"), text("Company"), occurs='minOccurs="0"'), "body.D.Person", "<Company>C2</Company>"),
-    ],
-)
-async def test_a_rule_becomes_optional_only_after_it_reads_each_branch(schema: str, rule: str, company: str) -> None:
-    bench = Bench(text("No") + schema, f"no = 'body.D.No'\nid = '{rule}'")
+async def test_a_rule_becomes_optional_only_after_it_reads_each_branch() -> None:
+    schema = choice(text("Person"), text("Company"), occurs='minOccurs="0"')
+    bench = Bench(text("No") + schema, "no = 'body.D.No'\nid = 'body.D.Person'")
     assert await bench.press("<D><No>1</No></D>") == ["branch", "optional"]
-    assert await bench.result(f"<D><No>1</No>{company}</D>") == {"no": "1", "id": "C2"}
+    assert await bench.result("<D><No>1</No><Company>C2</Company></D>") == {"no": "1", "id": "C2"}
 
 
 @pytest.mark.parametrize(
     ("schema", "rules", "content"),
     [
-        (IDS, "person = 'body.D.Person'\ncompany = 'body.D.Company'", COMPANY),
         (text("Person", 0) + text("Company"), "a = 1\nperson = 'body.D.Person'", COMPANY),
         (
             choice(text("Person"), text("Company"), occurs='minOccurs="0" maxOccurs="unbounded"'),
@@ -177,8 +170,13 @@ async def test_a_field_stays_optional_where_no_value_is_lost(schema: str, rules:
     assert await Bench(schema, rules).press(content) == ["optional"]
 
 
-async def test_the_variants_offer_optional_only_outside_of_the_choice() -> None:
+async def test_a_branch_is_null_only_if_the_map_reads_the_other_one() -> None:
+    bench = Bench(IDS, "person = 'body.D.Person'\ncompany = 'body.D.Company'")
+    assert await bench.result(COMPANY) == {"person": None, "company": "C2"}
+
+
+async def test_the_variants_refuse_only_the_branch_that_nothing_reads() -> None:
     bench = Bench(text("Note", 0) + IDS, "note = 'body.D.Note'\nid = 'body.D.Person'")
     varied = await bench.ask("vary", "<D><Note>n</Note><Person>P1</Person></D>")
     kinds = {one["change"]: [it["kind"] for it in one["faults"][0]["remedies"]] for one in varied["variants"]}
-    assert kinds == {"D.Note is absent": ["optional"], "D.Person gives way to Company": ["branch"]}
+    assert kinds == {"D.Person gives way to Company": ["branch"]}

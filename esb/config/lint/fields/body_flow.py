@@ -230,7 +230,7 @@ class BodyFlow:
         elif effect.is_check and not self._only_notes_faults(step):
             has_own_paths = TreeRules.of(body.format).find is not None  # its lines do not name fields of the tree
             known = known if has_own_paths else self._fields.fields_of_contract(str(effect.contract)) or known
-        elif effect.map is not None and after.kind == "mapped":
+        elif effect.map is not None and effect.body == "mapped":
             known = self._fields.fields_of_map(effect.map)
         if effect.body == "written":
             after = replace(after, header_once=step.place in self._header_once_places)

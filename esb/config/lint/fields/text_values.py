@@ -32,7 +32,7 @@ MAX_VISITED_FIELDS: Final = 5_000
 MAX_MAP_USES: Final = 8
 """A map is followed so many times within another one. Maps that share inner maps can have millions of ways."""
 _PASSING_CALLS: Final = frozenset(
-    {"orValue", "value", "dyn", "same", "optional.of", "first", "last", "flatten"}
+    {"orValue", "value", "dyn", "required", "same", "optional.of", "first", "last", "flatten"}
     | {"sort", "distinct", "slice", "take", "reverse", "sortBy", "distinctBy", "minBy", "maxBy"}
 )
 """Functions whose result consists of values of their arguments."""

@@ -3,9 +3,8 @@ branches: `xs:choice`, derived types, `oneOf` and `anyOf`."""
 
 import re
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator
 from functools import cached_property
-from math import inf
 from typing import Any, Final
 
 from msgspec import Struct
@@ -21,9 +20,8 @@ from esb.expressions import Environment
 from esb.expressions.body_reads import Keys, Value, Variables
 from esb.expressions.syntax.syntax_tree import Index, Select
 from esb.features.new_map.expression import field_step
+from esb.message.shapes.rivals import list_rivals
 from esb.message.shapes.shape import UNKNOWN_SHAPE, Shape
-from esb.message.xml.xsd_content import local_name
-from esb.message.xml.xsd_particles import Particle
 
 _LAST_STEP: Final = re.compile(r"(\.\w+|\[[^\[]*\])$")
 _Place = tuple[str | int, ...]
@@ -149,7 +147,7 @@ class Choices:
         parents = (body.at(above) for body in self._bodies)
         owner = next((parent for parent in parents if parent.field(name)), UNKNOWN_SHAPE)
         is_many = "[*]" in rule.text[step.start : step.end]  # each item has its own branch
-        for own, others in _list_rivals(owner, name):
+        for own, others in list_rivals(owner, name):
             other = min(others) if len(own) == len(others) == 1 else name if rest else ""
             mine = owner.at((name, *rest))
             its = owner.at((other, *rest))
@@ -170,37 +168,6 @@ class Choices:
             for read in reads
             if other in read.paths
         )
-
-
-def _list_rivals(owner: Shape, name: str) -> Iterator[tuple[set[str], set[str]]]:
-    """Compares a field's branch of a schema's choice (`xs:choice`, `oneOf`) with each alternative branch.
-
-    Yields a pair for each: the names that only the field's own branch has, and those that only the alternative has.
-    """
-    shapes = (owner.branches, list(owner.subtypes().values()))
-    choices = [*(_list_choices(owner.content) if owner.content else owner.choices())]
-    for branches in (*choices, *([list(one.fields()) for one in some] for some in shapes)):
-        own = {one for branch in branches if name in branch for one in branch}
-        yield from ((own - {*other}, {*other} - own) for other in branches if name in own and {*other} - own)
-
-
-def _list_choices(particle: Particle) -> Iterator[Sequence[Sequence[str]]]:
-    """Yields the branches of each choice in an XML content model.
-
-    A choice that is optional and can repeat without limit is skipped, because it only allows any order of its elements.
-    """
-    if particle.least or particle.most != inf:
-        if particle.kind == "choice":
-            yield list(_list_branches(particle))
-        for part in particle.parts:
-            yield from _list_choices(part)
-
-
-def _list_branches(particle: Particle) -> Iterator[list[str]]:
-    if particle.kind == "choice":
-        yield from (branch for part in particle.parts for branch in _list_branches(part))
-    else:
-        yield [local_name(tag) for tag in particle.names]
 
 
 def _has_path(shape: Shape, path: Keys) -> bool:

@@ -1,0 +1,196 @@
+"""An empty value gives null in the finished field of a map or of `set`, and never inside a sum or a calculation."""
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+from support.small_configs import registry
+
+from esb.config.loader import load
+from esb.config.maps.mapping import CompiledMap
+from esb.errors import ExpressionError, MissingField
+from esb.expressions import Environment
+from esb.expressions.library.functions import Function
+from esb.expressions.tree_access import KeyAbsent
+from esb.message.trees.item_scope import BodyScope
+from esb.testing.harness import open_config_harness, write_config
+from tests.support.maps import compiled
+
+ENVIRONMENT = Environment()
+EMPTY = (None, "", " ", {"@xsi:nil": "true"}, {"@unit": "kg"})
+FURTHER_ARGUMENTS = {
+    "date": '"%d.%m.%Y"',
+    "formatDate": '"%d.%m.%Y"',
+    "formatNumber": '"0.00"',
+    "addDays": "1",
+    "addMonths": "1",
+    "addWorkdays": "1",
+    "daysBetween": '"2027-01-01"',
+    "phone": '"DE"',
+    "padLeft": '4, "0"',
+    "padRight": '4, "0"',
+}
+CONVERTED_TYPES = {"int", "uint", "double", "decimal", "timestamp", "day", "duration"}
+COUNTS = {"size", "count", "length", "indexOf", "lastIndexOf", "lists.indexOf"}
+
+
+def is_conversion(function: Function) -> bool:
+    is_of_one_value = function.accepts_count(1) and function.wants_scalar(0) and function.name not in COUNTS
+    makes_value = function.result_type in CONVERTED_TYPES or function.name in ("bool", "iban", "math.abs", "math.sign")
+    return function.name in FURTHER_ARGUMENTS or (is_of_one_value and makes_value)
+
+
+CALLS = [
+    f"{name}({', '.join(filter(None, ['X', FURTHER_ARGUMENTS.get(name)]))})"
+    for name, function in ENVIRONMENT.functions.items()
+    if is_conversion(function)
+]
+
+
+def apply(mapping: CompiledMap, body: Any) -> Any:
+    """The result of the fast function, which must be that of the way field by field."""
+    tree = mapping.apply_by_field(BodyScope(body=body))
+    assert mapping.prepare()(BodyScope(body=body)) == tree
+    return tree
+
+
+def is_held(mapping: CompiledMap, body: Any) -> bool:
+    for run in (mapping.prepare(), mapping.apply):
+        try:
+            run(BodyScope(body=body))
+        except ExpressionError, KeyAbsent, LookupError, TypeError:
+            continue
+        return False
+    return True
+
+
+def test_each_conversion_gives_null_for_an_empty_value_unless_that_is_required():
+    assert len(CALLS) > 30
+    for call in CALLS:
+        plain, guarded, strict = (
+            compiled(ENVIRONMENT, m={"a": call.replace("X", path)})
+            for path in ("body.x", "default(body.x, null)", "required(body.x)")
+        )
+        for value in EMPTY:
+            assert apply(plain, {"x": value}) == {"a": None}, (call, value)
+            with pytest.raises(MissingField, match=r"body\.x is required, but has no value"):
+                strict.apply(BodyScope(body={"x": value}))
+        assert apply(guarded, {}) == {"a": None}, call
+        assert is_held(plain, {"y": 1}), call
+        assert call.startswith("pad") or is_held(plain, {"x": "n/a"}), call
+
+
+@pytest.mark.parametrize(
+    ("text", "result"),
+    [
+        ('formatDate(date(trim(body.x), "%d.%m.%Y"), "%Y")', None),
+        ("decimal(body.lines[0].n)", None),
+        ("body.none.city.name", None),
+        ("body.nil.city", None),
+        ("default(decimal(body.x), 0)", 0),
+        ("upper(body.none)", ""),
+        ("string(body.none)", ""),
+        ("padLeft(body.x, 2)", "  "),
+        ("int(required(body.id))", 7),
+    ],
+)
+def test_the_result_of_a_field_without_a_value(text, result):
+    body = {"id": "7", "x": "", "none": None, "nil": {"@xsi:nil": "true"}, "lines": [{"n": ""}]}
+    assert apply(compiled(ENVIRONMENT, m={"id": "body.id", "a": text}), body) == {"id": "7", "a": result}
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"a": "decimal(body.x) + 1"},
+        {"a": "round(body.x * 2, 2)"},
+        {"a": "body.lines.map(l, decimal(l.n)).sum()"},
+        {"a": "[decimal(body.x)]"},
+        {"a": '"No " + padLeft(body.x, 4, "0")'},
+        {"a": "round(body.id, body.x)"},
+        {"a": 'int(after(body.id, "-"))'},
+        {"a": "body.lines[1].n"},
+        {"a": "body.no_lines.first()"},
+        {"a": "body.gone.city"},
+        {"a": "required(body.none.city)"},
+        {"a": 'translate(body.x, {"A": 1})'},
+        {"let d": "decimal(body.x)", "a": "d"},
+        {"let d": "body.none.n + 1", "a": "decimal(d)"},
+    ],
+    ids=str,
+)
+def test_any_other_lack_of_a_value_holds_the_message(fields):
+    body = {"id": "7", "x": "", "none": None, "lines": [{"n": ""}], "no_lines": []}
+    assert is_held(compiled(ENVIRONMENT, m={"id": "body.id", **fields}), body)
+
+
+def test_a_map_that_finds_no_value_at_all_below_an_empty_parent_holds_the_message():
+    fields = {"no": "body.data.no", "note": 'default(body.data.note, "none")', "kind": '"order"'}
+    assert is_held(compiled(ENVIRONMENT, m=fields), {"data": None, "errors": ["denied"]})
+    mapping = compiled(ENVIRONMENT, m={"no": "body.data.no", "twice": "body.n * 2"})
+    assert apply(mapping, {"data": None, "n": 1}) == {"no": None, "twice": 2}
+
+
+def test_the_fields_of_an_inner_map_are_null_in_the_function_of_the_outer_one():
+    line = {"n": "int(item.n)", "city": "item.to.city"}
+    mapping = compiled(ENVIRONMENT, m={"lines": {"each": "body.lines", "map": "line"}}, line=line)
+    lines = [{"n": "", "to": {"city": "Ulm"}}, {"n": "2", "to": None}]
+    assert apply(mapping, {"lines": lines}) == {"lines": [{"n": None, "city": "Ulm"}, {"n": 2, "city": None}]}
+    assert is_held(mapping, {"lines": [*lines, {"n": "", "to": None}]})
+
+
+CONFIG = """esb = 2
+defaults = { owner = "a" }
+target.out.memory = "out"
+route.r = { from.memory = "r", do = [STEPS, { write = "json" }], to = ["out"] }
+map.parcels.parcels = { each = "body.parcels", map = "parcel" }
+map.parcel = { kg = "decimal(item.weight)", fee = "decimal(item.fee)" }
+map.renamed.mass = "item.kg"
+map.ids = { order = "body.order.id", buyer = "body.buyer.id", name = "body.name" }
+map.patient = { id = "body.PID.3", middle = "body.PID.5.3", kind = "body.PV1.2" }
+map.row = { sku = "body.sku", qty = "int(body.qty)" }
+"""
+CONTRACT = {"type": "object", "properties": {"buyer": {"type": "object", "properties": {"id": {}}}}}
+JSON = '{ read = "json" }, '
+
+
+async def deliver(folder: Path, steps: str, *bodies: Any) -> list[Any]:
+    """The bodies that arrive. The other messages are held."""
+    files = {"contracts/order@1.json": json.dumps(CONTRACT)}
+    config = load(write_config(folder, CONFIG.replace("STEPS", steps), files), registry())
+    async with open_config_harness(config, registry(), folder) as bus:
+        for body in bodies:
+            await bus.send("r", body if isinstance(body, str) else json.dumps(body))
+            await bus.settled()
+        return [json.loads(body) for body in bus.targets["out"].bodies]
+
+
+@pytest.mark.slow
+async def test_a_field_that_a_later_step_sums_under_another_name_is_not_null(tmp_path):
+    steps = """{ map = "parcels" }, { map = "renamed", each = "body.parcels", into = "body.masses" },
+        { set = { "body" = "{'kg': body.masses.map(m, m.mass).sum()}" } }"""
+    without_fee, without_weight = ({"parcels": [{"weight": weight, "fee": ""}]} for weight in ("2", ""))
+    assert await deliver(tmp_path, JSON + steps, without_weight, without_fee) == [{"kg": 2}]
+
+
+@pytest.mark.slow
+async def test_set_gives_null_in_fields_but_not_in_variables(tmp_path):
+    steps = """{ set = { "body.a" = "int(body.a)", "body.l[*].n" = "int(item.n)", "local.b" = "int(body.b)" } }"""
+    bodies = ({"a": "", "b": b, "l": [{"n": ""}, {"n": "1"}]} for b in ("", 1))
+    assert await deliver(tmp_path, JSON + steps, *bodies) == [{"a": None, "b": 1, "l": [{"n": None}, {"n": 1}]}]
+
+
+@pytest.mark.slow
+async def test_a_contract_excuses_only_the_whole_path_that_it_calls_optional(tmp_path):
+    good = {"name": "a", "order": {"id": 1}, "buyer": {"vip": True}}
+    wrong = [{**good, "order": {"no": 1}}, {**good, "buyer": {"ID": 2}}]
+    found = await deliver(tmp_path, JSON + '{ check = "order@1" }, { map = "ids" }', good, *wrong)
+    assert found == [{"order": 1, "buyer": None, "name": "a"}]
+
+
+@pytest.mark.slow
+async def test_hl7_may_omit_a_component_but_not_a_segment(tmp_path):
+    head = "MSH|^~\\&|HIS|A|LAB|B|20270104080000||ADT^A01|77|P|2.5\rPID|1||4711||DOE\r"
+    found = await deliver(tmp_path, '{ read = "hl7" }, { map = "patient" }', head, head + "PV1|1\r")
+    assert found == [{"id": "4711", "middle": None, "kind": None}]
