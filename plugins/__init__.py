@@ -91,3 +91,6 @@ LOOKUP_READER: Final = "adapters.sql.lookups"
 
 TABLE_READERS: Final = frozendict({".xlsx": ("formats.xlsx", "xlsx"), ".xlsm": ("formats.xlsx", "xlsx")})
 """Plugins whose `read_table` reads lookups and decision tables, each with the extra that it needs."""
+
+TEXT_TABLE_READER: Final = "formats.csv.table"
+"""The module whose `TextTable` reads all other tables."""

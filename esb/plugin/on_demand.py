@@ -4,10 +4,11 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import cache
 from importlib import import_module
 from types import ModuleType
-from typing import Any, Final, cast
+from typing import Any, Final, Protocol, cast
 
 from esb.plugin.component import Component, Kind
 from esb.plugin.validation import HOOK_KINDS, PLUGIN_API_VERSION, Contributions
+lazy from esb.message.csv.csv_reader import CsvRecord
 
 Key = tuple[Kind, str]
 _HOOK_BY_KIND: Final = frozendict({kind: hook for hook, kind in HOOK_KINDS.items()})
@@ -81,6 +82,17 @@ def plain_sql_column(name: str) -> str:
     return str(module.plain_column(name))
 
 
+class TextTable(Protocol):
+    """A table that was read from CSV. Each fault has a record, the index of its cell, a message and a hint."""
+
+    delimiter: str
+    columns: tuple[str, ...]
+    rows: list[CsvRecord]
+    faults: list[tuple[CsvRecord, int, str, str]]
+    titles: list[int]
+    long_rows: list[CsvRecord]
+
+
 def table_reader(
     suffix: str,
 ) -> Callable[[bytes, str, str, int, int | None, Collection[str]], Iterator[tuple[int, list[Any]]]] | None:
@@ -91,6 +103,12 @@ def table_reader(
     """
     entry = import_module("esb_plugins").TABLE_READERS.get(suffix.lower())
     return None if entry is None else import_module(f"esb_plugins.{entry[0]}").read_table
+
+
+def read_text_table(data: bytes, delimiter: str | None, wanted: frozenset[str], max_rows: int | None) -> TextTable:
+    """Reads a table of the configuration that is no workbook, with `esb_plugins.TEXT_TABLE_READER`."""
+    module = import_module(f"esb_plugins.{import_module('esb_plugins').TEXT_TABLE_READER}")
+    return cast("TextTable", module.TextTable(data, delimiter, wanted, max_rows))
 
 
 def table_writer(suffix: str) -> ModuleType:

@@ -7,8 +7,10 @@ from typing import Any, Literal
 
 from esb_plugins.formats.fixed.records import TextForm, read_records
 from esb_plugins.formats.limits import check_size
+from esb_plugins.formats.marked_text import has_other_mark, read_parts
 from esb_plugins.formats.scalars import encode_value
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb import (
     BadPart,
@@ -50,8 +52,13 @@ class TextCodec:
         self._form = TextForm(options.encoding)
         self.encoding: str = options.encoding
         self.media_type = with_charset("text/plain; charset=utf-8", self.encoding)
+        self._twin = (
+            None if self.encoding.startswith("utf") else TextCodec(replace(options, encoding=Encoding("utf-8")))
+        )
 
     def decode(self, body: bytes, /) -> Decoded:
+        if self._twin is not None and has_other_mark(body, self.encoding):
+            return self._twin.decode(body)
         check_size(body, self._options.max_size, "text", line=1)
         if self._options.many:
             letters = LineEncoding(self.encoding)
@@ -60,10 +67,17 @@ class TextCodec:
         return Decoded({"text": decode_declared(body, self.encoding)}, plain=True)
 
     def decode_part(self, raw: bytes, /) -> Decoded:
+        if self._twin is not None and has_other_mark(raw, self.encoding):
+            return self._twin.decode_part(raw[3:])
         return Decoded({"text": self._form.decode(raw, 1, LineEncoding(self.encoding))}, plain=True)
 
     def parts(self, chunks: Iterable[bytes], path: str, /) -> Iterator[Part | BadPart]:
         """Yields each line. A line with wrong bytes is a BadPart."""
+        if self._twin is None:
+            return self._read_parts(chunks, path)
+        return read_parts(chunks, path, self.encoding, self._read_parts, self._twin.parts)
+
+    def _read_parts(self, chunks: Iterable[bytes], path: str) -> Iterator[Part | BadPart]:
         if not self._options.many or path not in ("rows", ""):
             hint = '{ read = "text", many = true }, { split = "rows" }'
             raise DecodeError(f"a text is split into lines by {hint}", code="M219", place="body")

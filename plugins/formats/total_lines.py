@@ -37,8 +37,9 @@ _MINUS: Final = re.compile(r"[-\u2212](?:(?<!\w.)|(?!\w))")
 _MARKS: Final[tuple[Mark, ...]] = (".", ",")
 _ROUNDING: Final = Decimal("0.01")
 _LETTER: Final = re.compile(r"[^\W\d]")
-_REMARK: Final = re.compile(r"\*+\)? ?[^\W\d]|[^\W\d][^\d:]{1,24}:(\s|$)")
-"""The beginning of a footnote, or a label such as `Source:`."""
+_STAMP: Final = re.compile(r"(\w+ )?(downloaded|printed|exported|generated)( on| at| by|$| \d)", re.IGNORECASE)
+_REMARK: Final = re.compile(rf"\*+\)? ?[^\W\d]|[^\W\d][^\d:]{{1,24}}:(\s|$)|(?i:{_STAMP.pattern})")
+"""The beginning of a footnote, or a label such as `Source:` or `Date downloaded`."""
 _PLAIN_WORD: Final = re.compile(r"(?<!\S)[^\W\d]{2,}(?=[\s.,;:!]|$)")
 _CODE: Final = re.compile(r"\S*\d\S*( \d\S*)?")
 """A number, a code, or a date with its time."""
@@ -414,7 +415,15 @@ def _may_be_note(cells: Sequence[str]) -> bool:
     filled = _filled(cells)
     if not filled or len(filled) >= min(len(cells), 3):
         return False
-    return filled[0].endswith(":") if len(filled) == 2 else _LETTER.search(filled[0]) is not None
+    if len(filled) == 2:
+        return filled[0].endswith(":") or _STAMP.match(filled[0]) is not None
+    return _LETTER.search(filled[0]) is not None
+
+
+def is_remark(cells: Sequence[str]) -> bool:
+    """Whether an invalid row looks like a note, such as `Date downloaded: 2027-01-15`."""
+    filled = _filled(cells)
+    return 0 < len(filled) <= 2 and _REMARK.match(filled[0]) is not None
 
 
 def _count_notes(rows: Sequence[Sequence[str]], lines: Sequence[int]) -> int:

@@ -7,6 +7,7 @@ from decimal import Decimal
 from functools import partial
 from typing import Any, Final, Literal
 
+from esb_plugins.formats.marked_text import has_other_mark
 from esb_plugins.formats.scalars import spell_scalar
 from esb_plugins.steps.idle_format_options import idle_option_warnings
 from msgspec import Struct
@@ -41,6 +42,8 @@ from esb import (
 
 _WITH_NUMBERS: Final = ("yaml", "msgpack", "avro")
 """Beside the formats with `TreeRules.typed`, these write a number otherwise than a text."""
+_MARK_STARTS: Final = (b"\xef\xbb", b"\xff\xfe", b"\xfe\xff", b"\0\0")
+"""The beginnings of byte order marks. This test spares most bodies a call."""
 _ALWAYS: Final = "[*]"
 _MAX_INT64: Final = 2**63 - 1
 
@@ -79,7 +82,17 @@ class Read:
     def _media_type_of(self, body: bytes, media_type: str) -> str:
         """Returns the media type of a body with the charset that the step names, or that a byte order mark shows."""
         encoding = HeaderRule.find_encoding(body) if self.follows_charset else self._encoding
+        if self._encoding and body[:2] in _MARK_STARTS:
+            encoding = HeaderRule.find_encoding(body, self._encoding)
         return with_charset(media_type or self.codec.media_type, encoding)
+
+    def _is_converted(self, body: bytes) -> bool:
+        """Whether a byte order mark overrules the codec's encoding, so that the body must be written anew.
+
+        XML declares its own encoding, and a CSV tree lacks the lines that were skipped.
+        """
+        declared = getattr(self.codec, "encoding", "")
+        return bool(declared) and self.format not in ("csv", "xml") and has_other_mark(body, declared)
 
     def apply(self, message: Message) -> Sequence[Message]:
         body = message.body
@@ -100,6 +113,7 @@ class Read:
             if self.format != "csv" and text != body:
                 body = text
                 media = declared.without_charset + "; charset=utf-8"
+        is_converted = body[:2] in _MARK_STARTS and self._is_converted(body)
         decoded = Decoded(None) if not text and message.is_tombstone else self.codec.decode(text)
         if "times" in message.source and body is message.raw and type(decoded.tree) is dict:
             decoded = replace(decoded, tree=_with_times(decoded.tree, message.source["times"]))
@@ -120,8 +134,8 @@ class Read:
                 types=self.tree_types,
                 plain=decoded.plain,
                 source={**message.source, **decoded.about} if decoded.about else message.source,
-                media_type=self._media_type_of(body, media),
-                changed=body is not message.raw and body != message.raw,
+                media_type=self.codec.media_type if is_converted else self._media_type_of(body, media),
+                changed=is_converted or (body is not message.raw and body != message.raw),
             ),
         )
 

@@ -27,9 +27,13 @@ def taken(chunks: Iterable[bytes], encoding: str) -> str:
         ("utf-16", "utf-16-le"),
         ("utf-16-le", "utf-16-le"),
         ("cp437", "cp437"),
+        ("utf-8-sig", "cp1252"),
+        ("utf-16", "utf-8"),
+        ("utf-16", "cp1252"),
+        ("utf-8-sig", "utf-16"),
     ],
 )
-def test_a_text_as_declared_is_taken_without_its_mark(saved: str, declared: str, size: int) -> None:
+def test_a_text_comes_in_the_declared_encoding_and_without_its_mark(saved: str, declared: str, size: int) -> None:
     assert taken(cut(ORDERS.encode(saved), size), declared) == ORDERS
 
 
@@ -37,12 +41,9 @@ def test_a_text_as_declared_is_taken_without_its_mark(saved: str, declared: str,
 @pytest.mark.parametrize(
     ("saved", "declared", "line", "right"),
     [
-        ("utf-8-sig", "cp1252", 1, "utf-8"),
         ("utf-8", "cp1252", 3, "utf-8"),
         ("utf-8", "iso8859-15", 3, "utf-8"),
         ("utf-8", "utf-16-le", 1, "utf-8"),
-        ("utf-16", "utf-8", 1, "utf-16"),
-        ("utf-16", "cp1252", 1, "utf-16"),
     ],
 )
 def test_a_text_in_another_encoding_is_refused_and_the_right_one_is_named(
@@ -61,3 +62,8 @@ def test_letters_that_only_look_like_another_encoding_are_taken() -> None:
 
 def test_two_marks_are_taken_off_as_one() -> None:
     assert taken([b"\xef\xbb\xbf" + ORDERS.encode("utf-8-sig")], "utf-8") == ORDERS
+
+
+def test_a_marked_text_with_a_letter_that_the_declared_encoding_lacks_is_not_converted() -> None:
+    with pytest.raises(DecodeError, match=r'line 2 is utf-8.*write encoding = "utf-8"'):
+        taken(["city\nŁódź".encode("utf-8-sig")], "cp1252")

@@ -27,7 +27,7 @@ from esb.expressions.syntax.syntax_tree import (
     Ternary,
     children,
 )
-from esb.message.csv.column_names import NumberName, SetName
+from esb.message.csv.column_names import DeclaredName, NumberName, SetName
 from esb.message.shapes.shape import Shape
 
 _CONVERTING: Final = {*LOOP_FORMS, "bind"} - {"filter"}
@@ -138,8 +138,8 @@ class ColumnCollector:
         field.
         """
         for table in owner.tables_of(name):
-            if type(name) is not SetName:
-                self.named[table].discard(name)  # an equal SetName would stay
+            if type(name) not in (SetName, DeclaredName):
+                self.named[table].discard(name)  # such an equal name would stay
             self.named[table].add(NumberName(name) if (table, name) in self._numbers else name)
         return owner.fields.get(name, NO_ROW)
 

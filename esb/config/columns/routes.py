@@ -19,7 +19,7 @@ from esb.config.specs.components import ComponentSpec, Place, StepSpec
 from esb.config.specs.routes import RecipientSpec, RouteSpec
 from esb.config.ways import steps_of_routes
 from esb.errors import OptionError
-from esb.message.csv.column_names import SetName, UsedColumns
+from esb.message.csv.column_names import DeclaredName, SetName, UsedColumns
 from esb.message.trees.tree_path import TreePath
 from esb.plugin.option_types import Expression, RequestMap, Template
 from esb.plugin.remote_steps import requested_route
@@ -212,7 +212,8 @@ class _Flow:
                 self.columns.add_set_path(path, scope)
         if _has_columns(step):
             for key in _COLUMN_OPTIONS:
-                self.columns.add_columns(body, step.option("codec_options", {}).get(key, ()))
+                names = step.option("codec_options", {}).get(key, ())
+                self.columns.add_columns(body, map(DeclaredName, names) if _reads_rows(step) else names)
         for name in (*step.callees, *step.target_names):
             self._deliver(name, scope, values.get("with"))
         return values

@@ -14,10 +14,10 @@ from msgspec.structs import replace
 from esb.config.saved_results import had_rows, has_saved, new_result, save_result
 from esb.config.sections.tables.lookups import LookupQuery, read_queries, write_result
 from esb.config.tables.database_lookup import DatabaseLookup
-from esb.config.tables.lost_values import UNCLEAR_OFFSET
 from esb.engine.bus import Bus
 from esb.engine.routing.component_services import BusServices
 from esb.errors import DeliveryError, EsbError, OptionError, with_hint
+from esb.message.csv.lost_values import UNCLEAR_OFFSET
 from esb.message.values.database_zones import is_ambiguous
 from esb.message.vanished_rows import has_vanished
 from esb.plugin.context import Context

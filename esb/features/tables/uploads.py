@@ -81,7 +81,7 @@ def _read_workbook(data: bytes, own: CsvFile) -> CsvFile:
 
 def _read_text(data: bytes, own: CsvFile) -> CsvFile:
     """Reads an uploaded CSV file in the encoding of its byte order mark, or else in that of the table."""
-    encoding = marked_encoding(data) or str(own.form.encoding or "utf-8")
+    encoding = marked_encoding(data, str(own.form.encoding or "utf-8"))
     if not encoding.startswith("utf") and ascii_or_utf_8([data]) == "utf-8":
         message = f"the file is UTF-8 without a byte order mark, and the table has the encoding {encoding}"
         raise DecodeError(f"{message}. {_SAVE_AGAIN}", code="M213")

@@ -54,16 +54,23 @@ def refuse_other_format(start: bytes) -> None:
         raise DecodeError(f"this is {_KINDS[found.lastindex - 1][1]}", code="M210", offset=0)
 
 
-def marked_encoding(start: bytes) -> str:
-    """The encoding of the byte order mark with which a file begins; "" without one."""
+def marked_encoding(start: bytes, declared: str = "") -> str:
+    """The encoding of a file that begins with these bytes: that of its byte order mark, and else the declared one.
+
+    The mark wins, because the next user may save the file otherwise. A declared name that fits the mark is kept.
+    """
     if not start.startswith(_ANY_MARK):
-        return ""
-    name = next(name for mark, name in _BYTE_ORDER_MARKS.items() if start.startswith(mark))
-    return name.removesuffix("-le").removesuffix("-be")
+        return declared
+    mark = next(mark for mark in _BYTE_ORDER_MARKS if start.startswith(mark))
+    if declared and mark.decode(declared, "replace") in ("", "\ufeff"):
+        return declared
+    return _BYTE_ORDER_MARKS[mark].removesuffix("-le").removesuffix("-be")
 
 
 def decode_declared(data: bytes, encoding: str) -> str:
-    """The text of a whole file in this encoding. Raises DecodeError with the line and the setting to write."""
+    """The text of a whole file in the encoding of its byte order mark, or else in this one. Raises DecodeError with
+    the line and the setting to write."""
+    encoding = marked_encoding(data, encoding)
     try:
         return b"".join(as_declared([data], encoding)).decode(encoding)
     except UnicodeError as error:
@@ -116,8 +123,9 @@ class LineEncoding:
 def as_declared(chunks: Iterable[bytes], encoding: str, *, by_line: bool = False) -> Iterator[bytes]:
     """Yields the chunks of a text, and checks that they can be in the declared encoding.
 
-    It removes a byte order mark that the decoder would leave in the text, and a Ctrl-Z at the end. Raises DecodeError
-    when decoding would give wrong text without an error. With `by_line` the caller finds the faults of single lines.
+    A text with the byte order mark of another encoding is converted. It removes a mark that the decoder would leave in
+    the text, and a Ctrl-Z at the end. Raises DecodeError when decoding would give wrong text without an error. With
+    `by_line` the caller finds the faults of single lines.
     """
     stream = iter(filter(None, chunks))
     start = b""
@@ -127,7 +135,11 @@ def as_declared(chunks: Iterable[bytes], encoding: str, *, by_line: bool = False
             break
     refuse_other_format(start)
     mark = next((mark for mark in _BYTE_ORDER_MARKS if start.startswith(mark)), b"")
-    _check_beginning(start, mark, encoding)
+    if not mark:
+        _check_beginning(start, encoding)
+    elif (marked := marked_encoding(start, encoding)) != encoding:
+        yield from _convert(as_declared(chain([start], stream), marked), marked, encoding)
+        return
     while mark and mark.decode(encoding) and start.startswith(mark):
         start = start.removeprefix(mark)
     if by_line and sum(not line.isascii() for line in start.splitlines()) > 1 and _is_single_byte(encoding):
@@ -136,12 +148,24 @@ def as_declared(chunks: Iterable[bytes], encoding: str, *, by_line: bool = False
     yield from _check_single_bytes(whole, encoding) if _is_single_byte(encoding) and not by_line else whole
 
 
-def _check_beginning(start: bytes, mark: bytes, encoding: str) -> None:
-    """Raises DecodeError when the byte order mark, or the NUL bytes of UTF-16, contradict the encoding."""
-    if mark:
-        if mark.decode(encoding, "replace") not in ("", "\ufeff"):
-            raise _other_encoding(marked_encoding(mark), encoding, 1, "the byte order mark shows this")
-    elif encoding.startswith(_WIDE):
+def _convert(chunks: Iterable[bytes], marked: str, declared: str) -> Iterator[bytes]:
+    """Converts a text from the encoding of its byte order mark to the declared one. Raises DecodeError."""
+    encoder = codecs.getincrementalencoder(declared)()
+    line = 1
+    try:
+        for text in codecs.iterdecode(chunks, marked):
+            yield encoder.encode(text)
+            line += text.count("\n")
+    except UnicodeEncodeError as error:
+        line += error.object.count("\n", 0, error.start)
+        raise _other_encoding(marked, declared, line, "it has a letter that this encoding lacks") from None
+    except UnicodeError as error:
+        raise decoding_error(error, marked, line) from None
+
+
+def _check_beginning(start: bytes, encoding: str) -> None:
+    """Raises DecodeError when the NUL bytes of a text without a byte order mark contradict the encoding."""
+    if encoding.startswith(_WIDE):
         if start and b"\0" not in start:
             raise _other_encoding("utf-8", encoding, 1, "each character has one byte")
     elif _UNMARKED_UTF_16.match(start):

@@ -22,6 +22,12 @@ class NumberName(str):
     __slots__ = ()
 
 
+class DeclaredName(str):
+    """The name of a column that only the options of its read list, so that its values reach no target."""
+
+    __slots__ = ()
+
+
 class UsedColumns(frozenset[str]):
     """The complete set of columns that a route uses: it certainly neither reads nor passes on any other column.
 

@@ -1,9 +1,8 @@
 """Reads CSV record by record: for the codec `csv`, and for the lookups, decision tables and case files of a
 configuration.
 
-`CsvReader` handles the dialect, quotes, the encoding, and line numbers after cells with line breaks. Its users judge
-the header and the rows themselves: the codec streams a message and refuses single rows, the configuration reports
-several problems of a file at once, each at its cell.
+`CsvReader` handles the dialect, quotes, the encoding, and line numbers after cells with line breaks. The codec's
+`RowReader` judges the header and the rows, for messages and for tables.
 """
 
 import codecs
@@ -23,7 +22,7 @@ from msgspec import Struct
 from esb.errors import DecodeError
 from esb.message.bodies.encoding import LineEncoding, decoding_error
 from esb.message.csv.csv_formulas import guard_formulas, unguard_formulas
-from esb.message.csv.csv_wrong_quotes import ends_with_first_line
+from esb.message.csv.csv_wrong_quotes import ends_with_first_line, trim_quoted_cells
 from esb.message.guesses import is_noting_guesses, note_guess
 
 LOOKAHEAD_LINES: Final = 20
@@ -95,6 +94,17 @@ class CsvDialect(NamedTuple):
             if is_late and (bare.endswith(quote) or bare.count(quote) % 2):
                 return index
         return None
+
+    def trim_quoted(self, record: CsvRecord) -> CsvRecord:
+        """Returns a record without the spaces around its quoted cells; the same one if that does not mend it."""
+        if not self.quote or self.escape or self.delimiter == " ":
+            return record
+        text = trim_quoted_cells(record.text, self.delimiter, self.quote)
+        with suppress(csv.Error):
+            rows = list(open_parser(io.StringIO(text, newline=""), self))
+            if text != record.text and len(rows) == 1:
+                return CsvRecord(rows[0], text, record.line)
+        return record
 
     def never_needs_quotes(self, text: str, null: str | None, comment: str) -> bool:
         """Whether a column name never needs quotes. A header with such a name can be recognised between the rows."""
@@ -237,16 +247,14 @@ class CsvReader:
             except StopIteration:
                 return
             except (csv.Error, _RecordTooLong) as error:
-                is_too_long = isinstance(error, _RecordTooLong)
-                is_first_line = None if is_too_long and len(lines) == 1 else self._ends_with_first_line()
-                if is_too_long and not is_first_line:
-                    raise
-                record = self._faulty_record("unexpected end" if is_too_long else str(error), is_first_line)
-                yield record
-                if record.is_open:
-                    return
+                mended = self._mend(error)
                 parser = self._open_parser()
-                continue
+                if mended.fault:
+                    yield mended
+                    if mended.is_open:
+                        return
+                    continue
+                cells = mended.cells
             count = len(lines)
             text = lines[0] if count == 1 else "".join(lines)
             lines.clear()
@@ -264,6 +272,20 @@ class CsvReader:
             if '="' in text and self._text_formulas:
                 cells = [_without_formula(cell) for cell in cells]
             yield CsvRecord(cells, text, self.line - count + 1)
+
+    def _mend(self, error: csv.Error | _RecordTooLong) -> CsvRecord:
+        """Returns the record at which the parser has failed: without spaces behind its quotes, or else with a fault."""
+        lines = self._record_lines
+        is_too_long = isinstance(error, _RecordTooLong)
+        if "expected after" in str(error):
+            trimmed = self._dialect.trim_quoted(CsvRecord([], "".join(lines), self.line))
+            if trimmed.cells:
+                lines[:] = io.StringIO(trimmed.text, newline="")
+                return trimmed
+        is_first_line = None if is_too_long and len(lines) == 1 else self._ends_with_first_line()
+        if is_too_long and not is_first_line:
+            raise error
+        return self._faulty_record("unexpected end" if is_too_long else str(error), is_first_line)
 
     def read_block(self) -> tuple[list[list[str]], list[str]] | None:
         """Reads up to `BLOCK_LINES` records at once, and returns their cells and their texts.

@@ -1,7 +1,15 @@
-"""Finds the end of a CSV record whose quotes are wrong."""
+"""Mends a CSV record with spaces around its quotes, and finds the end of one whose quotes are wrong."""
 
+import re
 from collections.abc import Iterable, Sequence
 from typing import Literal
+
+
+def trim_quoted_cells(text: str, delimiter: str, quote: str) -> str:
+    """Returns the text of a record without the spaces before and behind its quoted cells."""
+    mark = re.escape(delimiter)
+    quoted = "{0}(?>[^{0}]|{0}{0})*+{0}".format(re.escape(quote))
+    return re.sub(rf"(?<![^{mark}]) *+({quoted}) *+(?![^{mark}\r\n])", r"\1", text)
 
 
 def ends_with_first_line(

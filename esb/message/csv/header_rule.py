@@ -2,6 +2,7 @@
 
 import csv
 import io
+import json
 import re
 from collections.abc import Collection, Sequence
 from itertools import islice
@@ -10,13 +11,20 @@ from typing import Final, NamedTuple
 from esb.message.bodies.encoding import marked_encoding
 from esb.message.csv.column_names import SetName
 from esb.message.csv.csv_reader import CsvDialect, open_parser
+from esb.message.csv.known_header import KnownHeader
 from esb.message.guesses import note_guess
 
 HEADER_LINES: Final = 10
 """A header below a title is among the first lines. Masking searches as many."""
+_MAX_ADVISED_COLUMNS: Final = 1000
 DELIMITERS: Final = ",;\t|"
 _SEPARATOR_LINE: Final = re.compile(rf'"?sep=([{DELIMITERS}])"?[\r\n]', re.IGNORECASE)
 _CODE: Final = re.compile(r"(?=\S*\d)\S+")
+_NUMBER: Final = re.compile(r"[-+$€£]{0,2} ?\d+([., ']\d{3})*([.,]\d+)?-? ?[$€£%]?")
+_YEAR: Final = re.compile(r"(19|20)\d\d")
+_DIGITS: Final = re.compile(r"\d+")
+_DAY_OR_NUMBER: Final = re.compile(r"9([\s.,:/+TZ-]+9)*Z?")
+"""Matches the `_form_of` a number, a date or a time."""
 
 
 class FoundHeader(NamedTuple):
@@ -34,9 +42,9 @@ class HeaderRule:
         self._named = {name.strip().casefold() for name in named if name and type(name) is not SetName}
 
     @staticmethod
-    def find_encoding(start: bytes) -> str:
-        """The encoding of the byte order mark; "" without one."""
-        return marked_encoding(start)
+    def find_encoding(start: bytes, declared: str = "") -> str:
+        """The encoding of the byte order mark, which wins over the declared one. Without a mark it is `declared`."""
+        return marked_encoding(start, declared)
 
     def find_in_text(
         self,
@@ -93,6 +101,52 @@ class HeaderRule:
         width = len(_filled(rows[at]))
         return at if all(self.is_title(cells, width) for cells in rows[:at]) else 0
 
+    def count_unclear_titles(self, rows: Sequence[Sequence[str]]) -> int:
+        """Returns how many lines stand above a later one that looks more like the header than the first; else 0.
+
+        Such a title may be data, as `Plant;1000` may, so a reader refuses the file. It judges a single name itself.
+        """
+        title = _filled(rows[0])
+        if len(title) < 2 or self.count_names(title):
+            return 0
+        has_number = any(_NUMBER.fullmatch(cell) and not _YEAR.fullmatch(cell) for cell in title)
+        for at, cells in enumerate(rows[1:HEADER_LINES], 1):
+            names = _filled(cells)
+            if self._named and self.count_names(names) >= min(len(self._named), 2):
+                return at
+            are_words = len(set(names)) == len(cells) > 1 and not any(map(_is_value, names))
+            below = _filled(rows[at + 1]) if at + 1 < len(rows) else []
+            if are_words and any(map(_is_value, below)) and min(len(names), len(below)) > len(title) - has_number:
+                are_narrow = all(len(_filled(row)) < len(names) for row in rows[:at])
+                return at if at == 1 or (are_narrow and any(map(_is_value, title))) else 0
+        return 0
+
+    def is_row(self, first: Sequence[str], below: Sequence[Sequence[str]]) -> bool:
+        """Whether a first line has numbers, dates or codes like the rows below it, and so is no header.
+
+        Years, and rising integers such as sizes, are usual names of columns.
+        """
+        if not _DIGITS.search("".join(first)) or self.count_names(first):
+            return False
+        alike = []
+        for at, cell in enumerate(map(str.strip, first)):
+            column = _filled([row[at] for row in below if at < len(row)])
+            if not cell or not column or (_YEAR.fullmatch(cell) and not all(map(_YEAR.fullmatch, column))):
+                continue
+            if _DIGITS.search(cell) and _form_of(cell) in map(_form_of, column):
+                alike.append(cell)
+            elif all(map(_is_value, column)):
+                return False
+        sizes = [int(cell) for cell in alike if cell.isdecimal() and len(cell) < 4]
+        are_sizes = len(sizes) == len(alike) > 1 and sizes == sorted(set(sizes)) and not _is_value(first[0])
+        return bool(alike) and not are_sizes
+
+    @staticmethod
+    def advise_no_header(width: int) -> str:
+        """Returns the advice for a file whose first line is a row."""
+        columns = json.dumps(KnownHeader([""] * min(width, _MAX_ADVISED_COLUMNS)).distinct_names())
+        return f"Write header = false, columns = {columns}. If it is the header, list its names in columns"
+
     @staticmethod
     def note_titles(rows: Sequence[Sequence[str]], width: int, setting: str) -> None:
         """Notes the guess that these rows above the header were skipped as titles. The hint suggests writing `setting`.
@@ -123,6 +177,16 @@ class HeaderRule:
 
 def _filled(cells: Sequence[str]) -> list[str]:
     return [cell.strip() for cell in cells if cell.strip()]
+
+
+def _form_of(cell: str) -> str:
+    """Returns a cell with a 9 for each run of digits, and only that for a number."""
+    return "9" if _NUMBER.fullmatch(cell) else _DIGITS.sub("9", cell)
+
+
+def _is_value(cell: str) -> bool:
+    """Whether a cell is a number, a date or a time."""
+    return _DAY_OR_NUMBER.fullmatch(_form_of(cell.strip())) is not None
 
 
 def _has_cells(line: str, comment: str) -> bool:

@@ -14,6 +14,7 @@ The other modules have one topic each:
 
 - A file shows its own encoding, delimiter or title: `file_form.py`.
 - A number or a date can be read in two ways: `doubted_spellings.py`, `unclear_points.py`.
+- A file is a lookup or another table of the configuration: `table.py`.
 - A row has a value behind the last name of the header: `nameless_end.py`.
 - A user has corrected rejected rows and put them back: `returned_rows.py`.
 """
@@ -78,7 +79,7 @@ class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """Whether spaces after a delimiter belong to the cell. With "header" they do, unless the header has them after each
     delimiter."""
     encoding: Encoding | None = None
-    """By default UTF-8, or for a read the encoding of a byte order mark."""
+    """By default UTF-8. For a read, a byte order mark wins."""
     header: bool | Literal["once", "each"] = True
     """Whether the first line has the column names. A target that joins bodies writes that line once, and with "each"
     it repeats the line. "once" needs such a target."""
@@ -290,12 +291,11 @@ class CsvCodec:
         outer: dict[str, Any] = {"rows": []}
         about: dict[str, Any] = {"head": reader.head} if self._options.foot else {"head": reader.head, "foot": []}
         encoding = self.encoding
+        errors = "surrogateescape" if reader.encoding == encoding or encoding.startswith("utf") else "strict"
         for row in reader.rows():
-            raw = (reader.header_text + row.text).encode(encoding, "surrogateescape")
+            raw = _encode_part(reader.header_text + row.text, encoding, errors)
             if isinstance(row, Row):
-                original = (
-                    (reader.header_text + row.original).encode(encoding, "surrogateescape") if row.original else b""
-                )
+                original = _encode_part(reader.header_text + row.original, encoding, errors) if row.original else b""
                 yield Part(
                     tree=row.values,
                     raw=raw,
@@ -335,7 +335,7 @@ def _read_options(options: Options, dialect: CsvDialect, mark: str) -> ReadOptio
         header=bool(options.header),
         columns=tuple(options.columns),
         finds_delimiter=bool(options.header) and options.delimiter is None,
-        finds_encoding=options.encoding is None,
+        assumes_comma=options.delimiter is None,
         finds_title=bool(options.header) and options.skip_first is None and not (options.head or options.row_names),
         row_names=options.row_names,
         has_totals=options.count is not None or bool(options.sum),
@@ -357,6 +357,15 @@ def _read_options(options: Options, dialect: CsvDialect, mark: str) -> ReadOptio
         spaces_as_header=options.spaces == "header",
         text_formulas=options.formula != "keep",
     ).with_names([*options.columns, *options.types, *options.sum, options.row_names])
+
+
+def _encode_part(text: str, encoding: str, errors: str) -> bytes:
+    """Encodes a row with its header. If its file had a byte order mark, and `encoding` lacks a letter, the part gets a
+    mark too."""
+    try:
+        return text.encode(encoding, errors)
+    except UnicodeEncodeError:
+        return text.encode("utf-8-sig", "surrogateescape")
 
 
 def _split_body(body: bytes) -> Sequence[bytes]:

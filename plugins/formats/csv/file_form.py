@@ -6,6 +6,7 @@ read again. Its header shows the delimiter without the configuration, which may 
 
 import json
 import re
+from codecs import BOM_UTF8
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 from typing import Final
@@ -37,8 +38,7 @@ def find_form(start: bytes, options: ReadOptions) -> ReadOptions:
 
     They are equal to the given ones if the file has the declared form.
     """
-    if options.finds_encoding:
-        options = replace(options, encoding=HeaderRule.find_encoding(start) or options.encoding)
+    options = replace(options, encoding=HeaderRule.find_encoding(start, options.encoding))
     if not options.finds_delimiter and not (options.finds_title and options.named):
         return options
     rule = options.rule
@@ -84,6 +84,8 @@ def _has_usual_header(text: str, options: ReadOptions) -> bool:
 
 def find_part_form(raw: bytes, options: ReadOptions) -> ReadOptions:
     """Returns the options for reading a split CSV row that was stored with its header, whose delimiter they take."""
+    if raw[:3] == BOM_UTF8:
+        options = replace(options, encoding=HeaderRule.find_encoding(raw, options.encoding))
     if not options.finds_delimiter:
         return options
     text = raw[:SAMPLE_BYTES].decode(options.encoding, "replace")

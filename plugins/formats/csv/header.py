@@ -11,7 +11,7 @@ from typing import Final
 
 from esb_plugins.formats.csv.read_options import ReadOptions
 
-from esb import CsvRecord, DecodeError, KnownHeader
+from esb import CsvRecord, DecodeError, HeaderRule, KnownHeader
 
 MAX_SHOWN_CHARS: Final = 40
 """Characters of a cell that an error message shows."""
@@ -20,6 +20,8 @@ _MAX_ADVISED_COLUMNS: Final = 1000
 _MAX_RECORD_TYPE_CHARS: Final = 3
 _VALUE: Final = re.compile(r"\s*[+-]?\d[\d\s.,:/'+TZ-]*")
 """A number, a date or a time. Columns seldom have such names."""
+_DECIMAL_COMMA: Final = re.compile(r"\s*[-+]?[\d.]*\d,\d+-? ?[€%]?\s*")
+_OTHER_DELIMITERS: Final = ";\t|"
 _MARKUP: Final = re.compile(r"\s*<(\?xml|!doctype|html|table)\b", re.IGNORECASE)
 
 
@@ -99,6 +101,50 @@ def check_title(name: str, first: Sequence[CsvRecord]) -> None:
         )
 
 
+def check_first_line(header: CsvRecord, first: Sequence[CsvRecord], options: ReadOptions) -> None:
+    """Refuses a supposed header without any expected name, if it is a title or a row, or has another delimiter."""
+    rule = options.rule
+    records = [header, *first]
+    own = options.dialect.delimiter
+    others = [mark for mark in _OTHER_DELIMITERS if options.finds_delimiter and mark in header.text and mark != own]
+    for mark in [*others, own] if options.finds_title else ():
+        rows = [record.cells if mark == own else _split(record, mark, options) for record in records]
+        if count := rule.count_unclear_titles(rows):
+            line = records[count].line
+            setting = f"skip_first = {line - 1}" + ("" if mark == own else f", delimiter = {json.dumps(mark)}")
+            message = f"line {line} looks like the header. If line {header.line} is a title, write {setting}"
+            raise _header_error(message, line)
+    check_decimal_commas(records, options)
+    if rule.is_row(header.cells, [record.cells for record in first]):
+        message = f"line {header.line} looks like the rows below it: is the header missing?"
+        raise _header_error(f"{message} {rule.advise_no_header(len(header.cells))}", header.line)
+
+
+def may_have_other_delimiter(record: CsvRecord, options: ReadOptions) -> bool:
+    """Whether a record is cut at commas only by default, and has another usual delimiter."""
+    is_assumed = options.assumes_comma and options.dialect.delimiter == ","
+    return is_assumed and any(map(record.text.__contains__, _OTHER_DELIMITERS))
+
+
+def check_decimal_commas(records: Sequence[CsvRecord], options: ReadOptions) -> None:
+    """Refuses to cut lines at their decimal commas, if another delimiter divides them evenly."""
+    if not may_have_other_delimiter(records[0], options):
+        return
+    for mark in _OTHER_DELIMITERS:
+        rows = [_split(record, mark, options) for record in records]
+        is_even = {len(cells) for cells in rows} == {len(rows[0])} != {1}
+        if is_even and any(_DECIMAL_COMMA.fullmatch(cell) for cells in rows for cell in cells):
+            shown = json.dumps(mark)
+            message = f"{shown} divides each line evenly, and the commas look like decimal marks"
+            raise _header_error(f'{message}. Write delimiter = {shown}, or "," if it is the comma', records[0].line)
+
+
+def _split(record: CsvRecord, delimiter: str, options: ReadOptions) -> list[str]:
+    """Returns the cells that a record has with another delimiter."""
+    dialect = options.dialect._replace(delimiter=delimiter)
+    return [cell.strip(dialect.quote) for cell in dialect.split_raw(record.text)]
+
+
 def check_header_is_no_row(header: CsvRecord, above: Sequence[CsvRecord], first: Sequence[CsvRecord]) -> None:
     """Refuses a header that is really a row, because the file lacks its title or its header. The row would be lost."""
     if first and not above:
@@ -117,9 +163,8 @@ def check_header_is_no_row(header: CsvRecord, above: Sequence[CsvRecord], first:
             )
             raise _header_error(f"{message} Line {header.line} would be lost as a row. {hint}", record.line)
     if has_value and not first:
-        raise _header_error(
-            f"there are no rows, and line {header.line} looks like one: is the header missing? {hint}", header.line
-        )
+        message = f"there are no rows, and line {header.line} looks like one: is the header missing?"
+        raise _header_error(f"{message} {HeaderRule.advise_no_header(len(header.cells))}", header.line)
 
 
 def check_skipped_is_no_row(skipped: CsvRecord, width: int, first: Sequence[CsvRecord]) -> None:

@@ -53,15 +53,16 @@ class NamelessEnd:
         self._split_counts[width] += _SPLIT_NUMBER.fullmatch(last_cells) is not None
         return True
 
-    def finish(self, totals_numbers: Sequence[int]) -> None:
+    def finish(self, totals_numbers: Sequence[int]) -> list[int]:
         """Reports, at the end of a CSV file, the rows whose cells may be shifted into its nameless last columns.
 
         The rows with `totals_numbers` are lines of totals. They do not count if they leave those columns empty.
+        Returns the numbers of the reported rows.
         """
         narrow_totals = set(totals_numbers).difference(*self._wide_rows.values())
         widths = self._find_doubtful_widths(self._row_count - len(narrow_totals))
         if not widths:
-            return
+            return []
         numbers = sorted(chain.from_iterable(self._wide_rows[width] for width in widths))
         line = min(self._first_lines[width] for width in widths)
         nameless = [""] * (max(widths) - len(self._names))
@@ -74,6 +75,7 @@ class NamelessEnd:
         )
         rows = GuessedRows(tuple(numbers), cure=("columns", columns[-1]), is_misread=True, is_shifted=True)
         note_guess(meaning, remedy, is_notice=True, rows=rows)
+        return numbers
 
     def _find_doubtful_widths(self, row_count: int) -> list[int]:
         """Returns the cell counts that suggest a shifted row, because they reach beyond the file's real last column.

@@ -28,9 +28,12 @@ class ReadOptions(Struct, frozen=True, kw_only=True):
     rule: HeaderRule = HeaderRule()
     """The rule that recognises the header by the `named` columns."""
     finds_delimiter: bool = False
-    finds_encoding: bool = False
     finds_title: bool = False
-    """The three `finds_` fields are true where no option gives the setting, so that `rule` finds it in the file."""
+    """The two `finds_` fields are true where no option gives the setting, so that `rule` finds it in the file."""
+    assumes_comma: bool = False
+    """Whether no option gives the delimiter, also in a file without a header."""
+    is_table: bool = False
+    """Whether the file is a table of the configuration, which never consists of rejected rows."""
     row_names: str = ""
     skip_first: int = 0
     head: int = 0

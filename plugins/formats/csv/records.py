@@ -3,6 +3,8 @@
 from collections.abc import Iterator, Sequence
 from itertools import chain, islice
 
+from esb_plugins.formats.total_lines import is_remark
+
 from esb import (
     CsvDialect,
     CsvRecord,
@@ -21,6 +23,15 @@ def record_error(record: CsvRecord) -> DecodeError:
     if "expected after" in record.fault or '\\"' in record.text:
         message += ". If the quotes within a cell have a backslash before them, write escape = '\\'"
     return DecodeError(message, code="M210", line=record.line)
+
+
+def row_error(error: DecodeError, record: CsvRecord, foot: int | None) -> DecodeError:
+    """Returns the error of an invalid row, or better advice if the row looks like a note below the table."""
+    if foot == 0 or not is_remark(record.cells):
+        return error
+    advice = f"If the line is a note below the rows, write foot = {(foot or 0) + 1}"
+    message = f"line {record.line} is no valid row. {advice}. Otherwise: {error}"
+    return DecodeError(message, code=error.code, line=record.line, place=error.place)
 
 
 def without_separator_line(records: Iterator[CsvRecord], delimiter: str) -> Iterator[CsvRecord]:
@@ -84,3 +95,14 @@ def unquoted_cells(text: str, dialect: CsvDialect) -> list[bool]:
     """Returns for each cell of a record whether it is written without quotes."""
     padding = " " if dialect.skip_spaces else ""
     return [not (dialect.quote and cell.lstrip(padding).startswith(dialect.quote)) for cell in dialect.split_raw(text)]
+
+
+def null_columns(text: str, cells: Sequence[str], columns: Sequence[str], dialect: CsvDialect) -> list[str]:
+    """Returns the columns in which a row has the word for null, without quotes."""
+    null = dialect.null
+    if null is not None and dialect.escape and null in text:  # with a doubled escape it is a text
+        return [name for name, cell in zip(columns, dialect.split_raw(text), strict=False) if dialect.is_null(cell)]
+    if null not in cells:
+        return []
+    unquoted = unquoted_cells(text, dialect) if dialect.quote in text else []
+    return [columns[at] for at, cell in enumerate(cells) if cell == null and (at >= len(unquoted) or unquoted[at])]

@@ -25,7 +25,7 @@ def find_returned_form(start: bytes, options: ReadOptions) -> ReadOptions | None
     """Returns the options for reading a file of rejected rows that a user has put back, or None if this is the
     beginning of any other file.
     """
-    encoding = HeaderRule.find_encoding(start) or options.encoding
+    encoding = HeaderRule.find_encoding(start, options.encoding)
     sample = start[:SAMPLE_BYTES]
     in_utf8 = sample if encoding == "utf-8" else sample.decode(encoding, "replace").encode(errors="replace")
     if b"line" not in in_utf8.replace(b"\0", b"").lower():  # `str.lower` is slow beyond ASCII

@@ -3,7 +3,6 @@
 Begin with `RowReader.blocks`. `_make_row` has the rules for a row, and `_rows_of_block` is the fast way for many.
 """
 
-from array import array
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, islice, repeat
@@ -12,14 +11,17 @@ from typing import Any, Final
 from esb_plugins.formats.csv import file_form, header, returned_rows
 from esb_plugins.formats.csv.cell_values import CellValues
 from esb_plugins.formats.csv.doubted_spellings import DoubtedSpellings
+from esb_plugins.formats.csv.long_rows import LongRows
 from esb_plugins.formats.csv.nameless_end import NamelessEnd
 from esb_plugins.formats.csv.read_options import SAMPLE_ROWS, ReadOptions
 from esb_plugins.formats.csv.records import (
     checked_cells,
     late_quote_error,
     names_of,
+    null_columns,
     peek_records,
     record_error,
+    row_error,
     unquoted_cells,
     without_separator_line,
 )
@@ -31,10 +33,9 @@ from esb import (
     CsvReader,
     CsvRecord,
     DecodeError,
-    GuessedRows,
     KnownHeader,
+    LostCells,
     as_declared,
-    note_guess,
     spell_columns,
     with_decimal_mark,
 )
@@ -46,7 +47,8 @@ _MIN_BLOCK_ROWS: Final = 4
 class RowReader:
     """Reads the rows of one stream.
 
-    `head`, `columns`, `header_text` and `foot` are set once the reading has passed them. With `is_part` the stream is a
+    `head`, `columns`, `header_text` and `foot` are set once the reading has passed them, and so are the numbers of the
+    rows whose cells may be shifted (`long_numbers`, `shifted_numbers`). With `is_part` the stream is a
     stored part, which has only a header and a row. With `by_line` a wrong byte makes only its row invalid, and not the
     whole file. With `is_original` a part may have values in its nameless last columns.
     """
@@ -61,7 +63,7 @@ class RowReader:
         is_original: bool = False,
     ) -> None:
         returned = None
-        if not is_part:
+        if not is_part and not options.is_table:
             start, chunks = file_form.peek_bytes(chunks)
             returned = returned_rows.find_returned_form(start, options)
             if returned is None:
@@ -74,9 +76,11 @@ class RowReader:
         self.found_mark = options.mark if options.has_found_delimiter else ""
         self._spellings = DoubtedSpellings(options)
         self._stream_options = saved = returned or options
+        self.encoding = saved.encoding
+        self._lost_cells = LostCells(options.of_route, options.types)
         self._added_at = len(options.columns) if returned and not options.header else 0
         self._last_returned_line = 0
-        self._records_above: list[CsvRecord] = []
+        self.records_above: list[CsvRecord] = []
         self._has_row_names = False
         self._reader = CsvReader(
             chunks if is_part or by_line else as_declared(chunks, saved.encoding),
@@ -98,9 +102,11 @@ class RowReader:
         self._unnamed_count = 0
         self._nameless_end: NamelessEnd | None = None
         self._has_unused_end = is_original
-        self._long_rows: dict[int, array[int]] = {}  # the numbers of the rows, by their number of cells
-        self._last_long_lines: dict[int, int] = {}
-        self._bad_count = self._split_number_count = 0
+        self._long_rows: LongRows | None = None
+        self.long_numbers: Sequence[int] = ()
+        self.shifted_numbers: Sequence[int] = ()
+        self.header: CsvRecord | None = None
+        self._bad_count = 0
         self._cell_values = CellValues(options, is_split=by_line)
         self._sampled_count = 0
         self.row_count = 0
@@ -151,9 +157,10 @@ class RowReader:
                 last_row = ready[-1] if ready else last_row
                 yield self._rows_of_records(ready, watch)
         watch.finish(self._nameless_end.regular_width if self._nameless_end else None)
-        self._note_long_rows()
+        if self._long_rows:
+            self.long_numbers = self._long_rows.finish(self.row_count - self._bad_count)
         if self._nameless_end:
-            self._nameless_end.finish(watch.totals_numbers)
+            self.shifted_numbers = self._nameless_end.finish(watch.totals_numbers)
         self.foot = [self._cells_for_source(record) for record in possible_foot]
         if possible_foot and not options.has_totals:
             if last_row is None:
@@ -192,33 +199,6 @@ class RowReader:
             self._bad_count += 1
         return row
 
-    def _note_long_rows(self) -> None:
-        """Notes a doubt at the end of the file about rows whose extra empty cells suggest shifted values.
-
-        A delimiter in a cell without quotes shifts the cells behind it. If the last column is empty, the only sign is
-        that the row is longer than others. If all rows are long, each must seem to have a split number.
-        """
-        widths = sorted(self._long_rows)
-        counts = list(map(len, self._long_rows.values()))
-        good_count = self.row_count - self._bad_count
-        are_all_split = self._split_number_count >= good_count
-        if not counts or not (min(counts) < good_count or are_all_split):
-            return
-        if sum(counts) >= good_count and not are_all_split:
-            widths = widths[1:]  # the sender ends each row with a delimiter
-        numbers = chain.from_iterable(self._long_rows[width] for width in widths)
-        _note_long_row_guess(numbers, self._last_long_lines[widths[-1]], is_certain=True)
-
-    def _add_long_row(self, record: CsvRecord) -> None:
-        """Remembers a row with extra empty cells, for `_note_long_rows`."""
-        if self._is_part or self._options.pad:
-            return
-        if not self._long_rows:
-            _note_long_row_guess([self.row_count], record.line, is_certain=False)
-        self._long_rows.setdefault(len(record.cells), array("I")).append(self.row_count)
-        self._last_long_lines[len(record.cells)] = record.line
-        self._split_number_count += record.may_have_split_number()
-
     def _rows_of_records(self, records: Sequence[CsvRecord], watch: LineWatch) -> Rows:
         """Converts records to rows, as a block if there are enough and none needs special care."""
         if len(records) < _MIN_BLOCK_ROWS or self._dialect.escape or any(record.fault for record in records):
@@ -250,6 +230,8 @@ class RowReader:
         options = self._options
         if self._nameless_end or set(map(len, cells)) != {len(self.columns)} or self._spellings.may_be_in(text):
             return False
+        if LostCells.may_be_in(text):
+            return False
         if options.null is not None and options.null in (text if self._dialect.escape else chain.from_iterable(cells)):
             return False
         if self._repeated_header is not None and self._repeated_header in text:
@@ -264,11 +246,11 @@ class RowReader:
         options = self._stream_options
         records = iter(self._reader)
         if not self._is_part:
-            self._records_above = self._reader.skip_lines(options.skip_first)
+            self.records_above = self._reader.skip_lines(options.skip_first)
             records = without_separator_line(records, options.dialect.delimiter)
             for record in islice(records, options.head):
                 self.head.append(self._cells_for_source(record))
-                self._records_above.append(record)
+                self.records_above.append(record)
         yield from self._without_blanks(records)
 
     def _without_blanks(self, records: Iterable[CsvRecord]) -> Iterator[CsvRecord]:
@@ -293,10 +275,13 @@ class RowReader:
         if self._added_at:
             return map(self._restore_returned, records)
         first, records = peek_records(records, 1)
-        if self._records_above and not self.head:
-            header.check_skipped_is_no_row(self._records_above[-1], len(self.columns), first)
-        if self._known_header and self._records_above:
-            self._known_header.check_skipped(self._records_above[-1].cells)
+        if first and not self._is_part and header.may_have_other_delimiter(first[0], self._options):
+            first, records = peek_records(records, SAMPLE_ROWS)
+            header.check_decimal_commas(first, self._options)
+        if self.records_above and not self.head:
+            header.check_skipped_is_no_row(self.records_above[-1], len(self.columns), first)
+        if self._known_header and self.records_above:
+            self._known_header.check_skipped(self.records_above[-1].cells)
         return records
 
     def _read_header(self, records: Iterator[CsvRecord]) -> Iterator[CsvRecord]:
@@ -307,17 +292,19 @@ class RowReader:
             self._set_columns(record)
             return records
         first, records = peek_records(records, SAMPLE_ROWS)
-        self._added_at = returned_rows.find_added_columns(record, options.columns, first)
+        self._added_at = 0 if options.is_table else returned_rows.find_added_columns(record, options.columns, first)
         if self._added_at:
             record = self._restore_returned(record)
             self.columns = spell_columns(names_of(record), options.named)
             first, records = peek_records(map(self._restore_returned, records), SAMPLE_ROWS)
-        elif not (options.columns or options.types or options.sums or options.has_found_title):
-            header.check_header_is_no_row(record, self._records_above, first)
+        elif not (options.columns or options.types or options.sums or options.has_found_title or options.is_table):
+            header.check_header_is_no_row(record, self.records_above, first)
+        if not self._added_at and not options.rule.count_names(record.cells):
+            header.check_first_line(record, first, options)
         self._set_columns(record, () if self._added_at else first)
         if options.has_found_title:
             titles = [
-                title.cells for title in self._records_above if not title.text.startswith(options.comment or "sep=")
+                title.cells for title in self.records_above if not title.text.startswith(options.comment or "sep=")
             ]
             options.rule.note_titles(titles, len(self.columns), f"skip_first = {options.skip_first}")
         self._sampled_count = 0 if self._added_at else max(len(first) - 1, 0)  # the last one may have an open quote
@@ -330,7 +317,8 @@ class RowReader:
         options = self._stream_options
         record = next(records, None)
         if record is None:
-            raise DecodeError("there is no header line", code="M218", line=self._reader.line or 1)
+            fault = "the file is empty" if options.is_table else "there is no header line"
+            raise DecodeError(fault, code="M218", line=self._reader.line or 1)
         header.check_markup(record)
         checked_cells(record)
         if options.spaces_as_header and options.dialect.has_spaces(record.text):
@@ -338,7 +326,10 @@ class RowReader:
             self._dialect = self._dialect._replace(skip_spaces=True)
         error = late_quote_error(record, self._stream_dialect, options.keeps_spaces, is_header=True)
         if error:
-            raise error
+            record = self._stream_dialect.trim_quoted(record)
+            if self._stream_dialect.find_late_quote(record.text) is not None:
+                raise error
+        self.header = record
         self._first_header = None if self._is_part else KnownHeader(record.cells)
         self._reader.width = len(record.cells) + self._lacks_first_name(record)
         if any(
@@ -442,47 +433,46 @@ class RowReader:
             self._known_header.check_row(texts, record.line, self.row_count if self._options.header else 0)
         if record.fault:
             return BadRow(record_error(record), record.text, record.line)
+        dialect = self._dialect
+        if dialect.may_have_late_quote(record.text):
+            keeps_spaces = self._options.keeps_spaces
+            record = record if keeps_spaces else dialect.trim_quoted(record)
+            if quote_error := late_quote_error(record, dialect, keeps_spaces):
+                return BadRow(quote_error, record.text, record.line)
         as_read = record
         cells = record.cells
         columns = self.columns
-        dialect = self._dialect
-        keeps_spaces = self._options.keeps_spaces
-        if dialect.may_have_late_quote(record.text):
-            quote_error = late_quote_error(record, dialect, keeps_spaces)
-            if quote_error:
-                return BadRow(quote_error, record.text, record.line)
         if len(cells) != len(columns):
             if self._has_unused_end and len(cells) == len(columns) + self._unnamed_count and any(cells[len(columns) :]):
                 record = self._with_empty_end(record, len(columns), self._unnamed_count)
             if message := self._length_fault(record):
-                return BadRow(DecodeError(message, code="M217", line=record.line), record.text, record.line)
-            if len(cells) > len(columns) + self._unnamed_count:
-                self._add_long_row(record)
+                return self._bad_row(DecodeError(message, code="M217", line=record.line), record)
+            if len(cells) > len(columns) + self._unnamed_count and not (self._is_part or self._options.pad):
+                self._long_rows = self._long_rows or LongRows()
+                self._long_rows.add(record, self.row_count)
             cells = cells[: len(columns)] + [""] * (len(columns) - len(cells))
-        null = self._options.null
         values: dict[str, Any] = dict(zip(columns, cells, strict=True))
-        if null is not None and self._dialect.escape and null in record.text:  # with a doubled escape it is a text
-            raw = zip(columns, self._dialect.split_raw(record.text), strict=False)
-            values.update({name: None for name, cell in raw if self._dialect.is_null(cell)})
-        elif null is not None and null in cells:
-            unquoted = unquoted_cells(record.text, dialect) if dialect.quote in record.text else []
-            for index, cell in enumerate(cells):
-                if cell == null and (index >= len(unquoted) or unquoted[index]):
-                    values[columns[index]] = None
+        if self._options.null is not None:
+            values |= dict.fromkeys(null_columns(record.text, cells, columns, dialect))
         refusal = None
         if self._cell_values.needs_rows:
             try:
                 refusal = self._cell_values.convert_row(values, record.line, self.row_count)
             except DecodeError as error:
-                return BadRow(error, record.text, record.line, values)
+                return self._bad_row(error, record, values)
             self.refusal = self.refusal or refusal
         if self._options.mark:
             values = with_decimal_mark(values, self._options.mark)
         if self._spellings.may_be_in(record.text):
             self._spellings.check_row(values, cells)
+        if ("+" in record.text or "#" in record.text) and LostCells.may_be_in(record.text):
+            self._lost_cells.check_row(values, cells, None if self._is_part else self.row_count)
         if self._nameless_end and self._nameless_end.add(as_read, self.row_count):
             return Row(values, record.text, record.line, refusal, as_read.text)
         return Row(values, record.text, record.line, refusal)
+
+    def _bad_row(self, error: DecodeError, record: CsvRecord, values: dict[str, Any] | None = None) -> BadRow:
+        return BadRow(row_error(error, record, self._options.foot), record.text, record.line, values)
 
     def _length_fault(self, record: CsvRecord) -> str:
         """Returns the fault of a row that is not as long as the header, or "" when only empty cells are extra, or when
@@ -500,10 +490,3 @@ class RowReader:
         if index is not None and len(cells) == len(columns) + self._unnamed_count:
             return f"line {record.line} has a value in column {index + 1}, which has no name"
         return "" if index is None else fault
-
-
-def _note_long_row_guess(numbers: Iterable[int], line: int, *, is_certain: bool) -> None:
-    """Reports that the CSV rows with these numbers have extra empty cells, and are taken as right by a guess."""
-    remedy = f'put quotes around the cell if line {line} has a delimiter in one, or else write short = "pad"'
-    rows = GuessedRows(tuple(numbers), cure=("short", "pad"), is_misread=True)
-    note_guess("a row that is too long only ends in empty cells", remedy, is_notice=is_certain, rows=rows)

@@ -179,7 +179,7 @@ class Scanner:
             text = f"{standard.interchange.head}{opening.separators.element} is expected, not {shown(start[:20])}"
             raise DecodeError(f"segment {self._number + 1}: {text}", line=self._line)
         declared = CHARACTER_SETS.get(start[4:8], "ascii") if standard is not X12 else "utf-8"
-        encoding = self._options.encoding or ("utf-8" if self._has_mark else declared)
+        encoding = "utf-8" if self._has_mark else self._options.encoding or declared
         self._use(Style(opening.separators, encoding, bool(opening.advice)))
         self._keeps_breaks = False
         head = self._take_segment(gap)

@@ -15,6 +15,7 @@ from esb_plugins.formats.fixed.layout import Record, read_layout
 from esb_plugins.formats.fixed.lines import read_line, write_line
 from esb_plugins.formats.fixed.records import RawRecord, TextForm, read_records
 from esb_plugins.formats.limits import check_size
+from esb_plugins.formats.marked_text import has_other_mark, read_parts
 from esb_plugins.formats.scalars import spell_scalar
 from msgspec import Struct
 from msgspec.structs import replace
@@ -84,9 +85,15 @@ class FixedCodec:
         self.written_size = WrittenSize(row_bytes=min(record.width for record in records.values()))
         self.encoding: str = options.encoding
         self.media_type = with_charset("text/plain", self.encoding)
+        is_converted = self.encoding.startswith("utf") or self._form.counts_bytes  # its widths need this encoding
+        self._twin = (
+            None if is_converted else FixedCodec(replace(options, encoding=Encoding("utf-8")), records, row_count)
+        )
 
     def decode(self, body: bytes, /) -> Decoded:
         """Returns `{"rows": [...]}`. Each row is an object with the names of the layout. `about` has `foot`."""
+        if self._twin is not None and has_other_mark(body, self.encoding):
+            return self._twin.decode(body)
         check_size(body, self._options.max_size, line=1)
         letters = LineEncoding(self.encoding)
         about: dict[str, Any] = {}
@@ -95,6 +102,8 @@ class FixedCodec:
 
     def decode_part(self, raw: bytes, /) -> Decoded:
         """The row of one line."""
+        if self._twin is not None and has_other_mark(raw, self.encoding):
+            return self._twin.decode_part(raw[3:])
         return Decoded(
             next(
                 self._read_row(row, line, LineEncoding(self.encoding))
@@ -124,6 +133,11 @@ class FixedCodec:
 
     def parts(self, chunks: Iterable[bytes], path: str, /) -> Iterator[Part | BadPart]:
         """Yields each row. A line that does not match the layout is a BadPart. A wrong foot raises DecodeError."""
+        if self._twin is None:
+            return self._read_parts(chunks, path)
+        return read_parts(chunks, path, self.encoding, self._read_parts, self._twin.parts)
+
+    def _read_parts(self, chunks: Iterable[bytes], path: str) -> Iterator[Part | BadPart]:
         if path not in ("rows", ""):
             raise DecodeError(f'there are only "rows" to split, not "{path}"', code="M219", place=f"body.{path}")
         outer: dict[str, Any] = {"rows": []}

@@ -32,6 +32,7 @@ def read_untyped(body: bytes, encoding: str) -> dict[str, Any]:
         return read_fields(f'{MULTIPART}; charset={encoding}; boundary="{boundary[1].decode()}"', body)
     refuse_other_format(body)
     pairs = body.removeprefix(BOM_UTF8).strip()
+    encoding = "utf-8" if body.startswith(BOM_UTF8) else encoding
     if _NO_PAIRS.search(pairs):
         raise DecodeError("this is no form: NAME=VALUE is expected", offset=0)
     return read_fields(f"{URLENCODED}; charset={encoding}", pairs)

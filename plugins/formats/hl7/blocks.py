@@ -195,6 +195,8 @@ def read_lines(block: Hl7Block, charsets: Charsets, before: Separators | None = 
     fields, marks = ([], before) if before is not None and block.name in TRAILERS else header_fields(block)
     names = fields[17].split(marks.repetition) if len(fields) > 17 else []
     content = block.content
+    if block.raw[:3] == codecs.BOM_UTF8:
+        charsets = Charsets("utf-8", charsets.use_msh_18)
     text, encoding = _decode_whole(content, charsets, names, block.line)
     separators = separators_of(marks.field, marks.marks, encoding)
     texts: Sequence[str]

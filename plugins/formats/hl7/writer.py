@@ -236,6 +236,8 @@ def _fields_to_write(
 
 
 def _encode(lead: bytes, pieces: Iterable[str], encoding: str, place: str, *, is_small: bool) -> bytes:
+    if lead and encoding != "utf-8":
+        lead = lead.removeprefix(codecs.BOM_UTF8)
     try:
         if is_small:
             return lead + "".join(pieces).encode(encoding)

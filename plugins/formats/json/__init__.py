@@ -29,6 +29,7 @@ from esb_plugins.formats.json.array_items import (
 from esb_plugins.formats.json.reader import Original, Reader
 from esb_plugins.formats.json.writer import Writer
 from esb_plugins.formats.limits import check_range
+from esb_plugins.formats.marked_text import has_other_mark, read_parts
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
@@ -99,7 +100,7 @@ class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
     format: Literal["json"] = "json"
     encoding: Encoding = Encoding("utf-8")
-    """The character encoding; a BOM is accepted."""
+    """The character encoding; for a read, a byte order mark wins."""
     depth: int = 100
     """The most nested levels (up to 200)."""
     duplicates: Literal["refuse", "last"] = "refuse"
@@ -152,19 +153,25 @@ class JsonCodec:
         self._encode = writer.write_lines if options.many else writer.write
         self._arrays = Arrays.of(options.arrays)
         self.media_type = with_charset("application/x-ndjson" if options.many else "application/json", self.encoding)
+        self._twin = (
+            None if self.encoding.startswith("utf") else JsonCodec(replace(options, encoding=Encoding("utf-8")))
+        )
 
     def decode(self, body: bytes, /) -> Decoded:
         """Reads a whole document, or JSON Lines as `{"rows": [...]}`.
 
         Raises DecodeError with line, offset and field path.
         """
+        if self._twin is not None and has_other_mark(body, self.encoding):
+            return self._twin.decode(body)
         if len(body) > self._options.max_size:
             raise DecodeError(
                 f"the document has over {self._options.max_size} (option max_size)", code="M215", offset=0
             )
         if self._options.many:
             parts = [_require_valid(part) for part in self.parts([body], "rows")]
-            memory = Original(body) if self._is_utf8 and any(part.memory for part in parts) else None
+            has_memory = any(part.memory for part in parts)
+            memory = Original(body) if self._is_utf8 and b"\0" not in body[:4] and has_memory else None
             return Decoded({"rows": [part.tree for part in parts]}, memory=memory, plain=True)
         if not self._is_utf8 or _CTRL_Z in body or b"\0" in body[:4]:  # UTF-16 has a NUL there
             body = b"".join(as_declared([body], self.encoding))
@@ -173,6 +180,8 @@ class JsonCodec:
 
     def decode_part(self, raw: bytes, /) -> Decoded:
         """Reads a stored part, which is one item or one line."""
+        if self._twin is not None and has_other_mark(raw, self.encoding):
+            return self._twin.decode_part(raw)
         tree, memory = self._reader.read_spelled(raw)
         return Decoded(self._arrays.apply(tree) if self._options.many else tree, memory=memory, plain=True)
 
@@ -200,6 +209,11 @@ class JsonCodec:
 
     def parts(self, chunks: Iterable[bytes], path: str, /) -> Iterator[Part | BadPart]:
         """Yields the items of the array at `path`, or the lines. "" means that the document itself is an array."""
+        if self._twin is None:
+            return self._read_parts(chunks, path)
+        return read_parts(chunks, path, self.encoding, self._read_parts, self._twin.parts)
+
+    def _read_parts(self, chunks: Iterable[bytes], path: str) -> Iterator[Part | BadPart]:
         if not self._options.many:
             items = ArrayItems(self._item_reader, chunks, path, encoding=self.encoding, arrays=self._arrays)
             parts = items.parts()

@@ -201,9 +201,9 @@ def _detect_encoding(body: bytes, encoding: str | None) -> str:
     if body.startswith(_UTF32_BOMS):
         raise DecodeError("UTF-32 is not read", code="M213", line=1)
     if body.startswith(_UTF16_BOMS):
-        return _check_bom("utf-16", encoding)
+        return "utf-16"
     if body.startswith(codecs.BOM_UTF8):
-        return _check_bom("utf-8", encoding or _declared_encoding(body[3:]))
+        return _check_bom("utf-8", None if encoding else _declared_encoding(body[3:]))
     if encoding is not None:
         return encoding
     if found := next((name for name, start in _UTF16_STARTS.items() if body.startswith(start)), None):
@@ -217,7 +217,7 @@ def _detect_encoding(body: bytes, encoding: str | None) -> str:
 
 
 def _check_bom(found: str, declared: str | None) -> str:
-    """Returns the encoding that the BOM shows. Raises DecodeError if another one is declared."""
+    """Returns the encoding that the BOM shows. Raises DecodeError if the document declares another one."""
     if declared is not None and declared.removesuffix("-sig") not in (found, f"{found}-le", f"{found}-be"):
         raise _encoding_conflict("the byte order mark", found, declared)
     return found

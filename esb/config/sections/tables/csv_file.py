@@ -1,6 +1,6 @@
 """CSV files and workbooks that shape the configuration (`lookups/plants.csv`), read into records that know their line.
 
-`esb.message.csv.csv_reader` reads the records, as for messages. This module reports problems at their cell,
+The formats `csv` and `xlsx` read the rows, as for messages. This module reports problems at their cell,
 and warns of the traces that a spreadsheet or its user leaves in a table of the configuration.
 """
 
@@ -16,21 +16,19 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.config.tables.csv_cells import CellType, Mark, cell_number, cell_value
-from esb.config.tables.lost_values import find_faulty_cells, is_formula_error, is_shortened, without_mark
 from esb.config.tables.lost_zeros import NumberCells
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
 from esb.errors import DecodeError, OptionError, Problem, format_answers, with_hint
-from esb.message.bodies.encoding import decode_declared, marked_encoding, refuse_other_format
-from esb.message.csv.column_names import spell_columns
-from esb.message.csv.csv_reader import CsvDialect, CsvReader, CsvRecord
-from esb.message.csv.header_rule import HeaderRule
-from esb.message.csv.known_header import KnownHeader
+from esb.message.bodies.encoding import decode_declared, refuse_other_format
+from esb.message.csv.column_names import UsedColumns, spell_columns
+from esb.message.csv.csv_reader import CsvDialect, CsvRecord
+from esb.message.csv.lost_values import find_faulty_cells, is_formula_error, is_shortened, without_mark
 from esb.message.values.faulty_cells import FaultyCell
 from esb.message.values.scalar_format import spell_number
 from esb.message.values.typed_values import DEFAULT_POINT, ComposedText, declared_text, with_decimal_mark
 from esb.message.values.value_rules import key_of
 from esb.plugin.extras import install_hint
-from esb.plugin.on_demand import table_extra, table_reader
+from esb.plugin.on_demand import TextTable, read_text_table, table_extra, table_reader
 from esb.plugin.option_types import Encoding
 
 _THREE_PLACES: Final = re.compile(r"\s*[+-]?[1-9][0-9]{0,2}([.,])[0-9]{3}-?\s*").fullmatch
@@ -44,10 +42,6 @@ MAX_REPORTED_FAULTS: Final = 10
 """Problems reported for one file. Others show up once these are corrected."""
 _DELIMITERS: Final = (";", "\t", "|", ",")
 """Delimiters that are suggested, in this order. The comma is the last one, because names can contain it."""
-
-
-_HEADER_BYTES: Final = 65_536
-_CHUNK_BYTES: Final = 1_000_000
 
 
 def warn_about_cells(file: CsvFile, results: Collection[str], *, is_only_result: bool = False) -> None:
@@ -125,7 +119,8 @@ class CsvFile:
     case. `data` is read in place of the file. Reading stops after `max_rows`.
 
     Ignored, because spreadsheets write them: a first line `sep=;`, rows of delimiters only, and columns at the end
-    without a name and a value. Also a header that is repeated, because files were put together."""
+    without a name and a value. Also a header that is repeated, because files were put together. A column without a name
+    of its own gets a number, unless it is wanted."""
 
     def __init__(
         self,
@@ -141,8 +136,6 @@ class CsvFile:
         self.name = f"{LOOKUPS_FOLDER}/{path.name}"
         self.columns: tuple[str, ...] = ()
         self.rows: list[CsvRecord] = []
-        self._header_width = 0
-        self._widths: dict[int, CsvRecord] = {}  # the first row with each number of cells
         self._long_lines: set[int] = set()  # of the rows with more cells than the header
         self._fault_count = 0
         self._finding_count = 0
@@ -177,11 +170,9 @@ class CsvFile:
             refuse_other_format(data)
             if form.sheet or form.range:
                 raise OptionError("sheet", "sheet and range are only for a workbook", "leave them out")
-            data = decode_table(data, form.encoding).encode()
-            start = data[:_HEADER_BYTES].decode(errors="replace")
-            found = HeaderRule(wanted).find_in_text(start, form.delimiter, by_width=True)
-            self.delimiter = found.delimiter
-            self._read(data, found.title_lines)
+            text = decode_table(data, form.encoding)
+            used = UsedColumns(wanted) if wanted else frozenset[str]()
+            self._take(read_text_table(text.encode(), form.delimiter, used, max_rows))
         self.columns = tuple(spell_columns(self.columns, wanted))
 
     @property
@@ -237,49 +228,22 @@ class CsvFile:
         """The decimal mark that the text of a cell carries."""
         return self._mark_of(text) or (DEFAULT_POINT if self.delimiter == "," else "?")
 
-    def _read(self, data: bytes, title_lines: int) -> None:
-        """Reads the header, and every row that is as long as the header."""
-        chunks = (data[at : at + _CHUNK_BYTES] for at in range(0, len(data), _CHUNK_BYTES))
-        records = CsvReader(chunks, self._dialect) if self._max_rows else list(CsvReader([data], self._dialect))
-        for record in records:
-            if len(self.rows) == self._max_rows or (self._max_rows and self._error_count):
-                break
-            if record.fault:
-                hint = 'write "" for a " inside a cell'
-                self.report_fault(record, 0, "E351", f"invalid CSV: {record.fault}", hint)
-                break
-            if record.is_blank(self.delimiter) or self._is_separator_line(record):
-                continue
-            if record.line <= title_lines:
-                self._warn_about_title(record.line)
-            elif not self.columns:
-                self._read_header(record)
-                if not all(self.columns):  # a title: each row would be reported too
-                    break
-            elif not self.delimiter_hint:
-                self._add_row(record)
-        if not self.columns:
-            start = CsvRecord([], "", 1)
-            self.report_fault(start, 0, "E351", "the file is empty", "the first line must have the column names")
-        self._refuse_second_header()
+    def _take(self, table: TextTable) -> None:
+        """Takes the rows of a CSV file, and reports its findings. A bad row is an error, because a rule that is left
+        out would misroute."""
+        self.delimiter = table.delimiter
+        self.columns = table.columns
+        self.rows = table.rows
+        for line in table.titles:
+            self._warn_about_title(line)
+        for record, index, message, hint in table.faults:
+            self.report_fault(record, index, "E351", message, hint)
         self._warn_about_late_quotes()
-        are_long = max(self._widths, default=0) > self._header_width
-        are_all_split = are_long and all(row.may_have_split_number() for row in self.rows)
-        if len(self._widths) == 1 and not are_all_split:  # each line ends with a delimiter
-            self._long_lines.clear()
-        if (len(self._widths) > 1 or are_all_split) and not self._max_rows:  # a warning would refuse an upload
+        self._long_lines = {row.line for row in table.long_rows}
+        if table.long_rows and not self._max_rows:  # a warning would refuse an upload
             hint = f'put quotes around a cell that contains "{self.delimiter}", or remove the empty cells at the end'
             message = "the row is longer than others or the header, so its cells may be shifted"
-            self.report_fault(self._widths[max(self._widths)], 0, "W955", message, hint, severity="warning")
-
-    def _refuse_second_header(self) -> None:
-        header = KnownHeader(self.columns)
-        if not header.has_header_among([row.cells for row in self.rows], "".join([row.text for row in self.rows])):
-            return
-        for row in self.rows:
-            if header.is_reordered_in(row.cells):
-                hint = "remove it, and give the rows below it the columns of the first header"
-                self.report_fault(row, 0, "E351", "this is a second header, which moves or renames columns", hint)
+            self.report_fault(table.long_rows[0], 0, "W955", message, hint, severity="warning")
 
     def _warn_about_title(self, line: int) -> None:
         if not self._max_rows:  # a warning would refuse an upload
@@ -301,45 +265,6 @@ class CsvFile:
         header = self.columns[0] if len(self.columns) == 1 else ""
         mark = next((mark for mark in _DELIMITERS if mark in header), "").replace("\t", "\\t")
         return f'its cells are separated by "{mark}": write delimiter = "{mark}"' if mark else ""
-
-    def _is_separator_line(self, record: CsvRecord) -> bool:
-        return record.line == 1 and record.is_separator_line(self.delimiter)
-
-    def _read_header(self, record: CsvRecord) -> None:
-        self._header_width = len(record.cells)
-        width = max(record.named_width(), 2)  # one name and empty cells are a title: column 2 is reported
-        self.columns = tuple([cell.strip() for cell in record.cells[:width]])
-        for index, name in enumerate(self.columns):
-            if not name or name in self.columns[:index]:
-                message = f'two columns are named "{name}"' if name else "a column has no name"
-                hint = (
-                    "the first line must have a different name for each column. "
-                    "If there is a title above it, remove the title"
-                )
-                self.report_fault(record, index, "E351", message, hint)
-
-    def _add_row(self, record: CsvRecord) -> None:
-        cells = record.cells
-        width = len(self.columns)
-        given = len(record.cells)
-        if not "".join(cells[width:]).strip():
-            del cells[width:]
-        if tuple([cell.strip() for cell in cells]) == self.columns:
-            return
-        if len(cells) == width:
-            self.rows.append(record)
-            self._widths.setdefault(max(given, self._header_width), record)
-            if given > self._header_width:
-                self._long_lines.add(record.line)
-            return
-        message = f"the row has {len(cells)} cells, but the file has {len(self.columns)} columns"
-        hint = f'put quotes around a cell that contains "{self.delimiter}"'
-        hint = (
-            "the first line must have the column names. If there is a title above them, remove it"
-            if len(self.columns) == 1
-            else hint
-        )
-        self.report_fault(record, min(len(cells), width) - 1, "E351", message, hint)
 
     def report_fault(
         self, row: CsvRecord, index: int, code: str, message: str, hint: str = "", *, severity: str = "error"
@@ -420,11 +345,8 @@ class CsvFile:
 
 
 def decode_table(data: bytes, encoding: str | None) -> str:
-    """Decodes the file of a table to its text.
-
-    A byte order mark counts more than the option `encoding`, because the next user may save the file otherwise.
-    """
-    text = decode_declared(data, marked_encoding(data) or str(encoding or "utf-8"))
+    """Decodes the file of a table to its text. Raises DecodeError."""
+    text = decode_declared(data, str(encoding or "utf-8"))
     if "\0" in text:
         line = text.count("\n", 0, text.index("\0")) + 1
         hint = 'remove it, or write encoding = "utf-16-le" if the file is in UTF-16'

@@ -64,8 +64,6 @@ def test_a_value_in_a_column_without_a_name_is_never_dropped() -> None:
         ),
         ("```csv\nid,name\n1,Bolt\n```\n", "that line has the names of the columns, write skip_first = 1"),
         ("sep=;\nid\n1\n", 'Write delimiter = ";"'),
-        ('id,name\n1, "Bolt, long"\n', 'there is a space before a quote on line 2. Hint: write spaces = "skip"'),
-        ('id,name\n1, "Bolt"\n', 'there is a space before a quote on line 2. Hint: write spaces = "skip"'),
     ],
 )
 def test_a_file_that_would_be_misread_is_refused_with_the_option_to_write(text: str, output: str) -> None:

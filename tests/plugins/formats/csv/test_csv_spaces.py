@@ -46,9 +46,9 @@ def test_wrong_quotes_behind_a_space_of_the_header_are_named(header: str) -> Non
 
 
 @pytest.mark.parametrize("before", [0, 1, 150])
-@pytest.mark.parametrize("line", [' "A","b"', '\t"A","b"', '"A",\t"b"', '"A",  "b"', '"A",\xa0"b"', '"A",\t "b"'])
-def test_white_space_before_a_quote_is_refused_in_each_column_and_line(line: str, before: int) -> None:
-    lines = [*(f"x{number},y,z" for number in range(before)), f"{line},c", "1,2,3"]
+@pytest.mark.parametrize("line", ['\t"A","b"', '"A",\t"b"', '"A",\xa0"b"', '"A",\t "b"'])
+def test_a_tab_before_a_quote_is_refused_in_each_column_and_line(line: str, before: int) -> None:
+    lines = [*(f"{'x' * (number + 1)},y,z" for number in range(before)), f"{line},c", "1,2,3"]
     with pytest.raises(DecodeError, match=f"before a quote on line {before + 1}[.]"):
         csv_codec().decode("\n".join(lines).encode())
 

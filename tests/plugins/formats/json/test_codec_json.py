@@ -103,7 +103,7 @@ def test_numbers_and_characters_are_read_exactly(text: bytes, tree: Any) -> None
         (b'{"a": "\\ud800"}', "M213", 1, 7, "body.a"),
         (b'"\xc0\xaf"', "M213", 1, 1, "line 1"),
         (b'\n"\xff"', "M213", 2, 2, "line 2"),
-        ("{}".encode("utf-16"), "M213", 1, None, "line 1"),
+        ("[{}]".encode("utf-16-le"), "M213", 1, None, "line 1"),
         (b"[" * 100_000, "M214", 1, None, "line 1"),
         (b'{"a":' * 101 + b"1" + b"}" * 101, "M214", 1, None, "line 1"),
         (b"{} {}", "M210", 1, 3, "line 1"),
