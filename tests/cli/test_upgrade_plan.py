@@ -17,7 +17,7 @@ from aiohttp import web
 from support.bus_process import ESB, BusProcess
 from support.command_bus import CommandBus
 from support.ports import free_port
-from support.releases import RELEASE_1_0, unpack_source
+from support.releases import LAST_RELEASE, RELEASE_1_0, unpack_source
 from support.servers.gnupg import gnupg
 from support.waiting import until
 
@@ -289,6 +289,30 @@ async def test_the_lines_to_write_are_printed_until_no_finding_blocks_and_nothin
     waiver = held.output.partition("add:\n")[2].partition("next: ")[0].replace('""', '"meant"')
     shop.edit(("[route.counts]", f"{waiver}[route.counts]"))
     assert (await plan()).exit_code == 0
+
+
+EMPTY_VALUES = """
+[route.prices]
+from = { memory = "prices" }
+do = [{ read = "csv" }, { split = "rows" }, { set = { "body.n" = "int(body.n)" } }, { map = "price" }, { write = "json" }]
+to = ["erp", "archive"]
+[map.price]
+net = "round(decimal(body.net), 2)"
+gross = "body.gross * 1"
+"""
+
+
+async def test_the_fields_whose_empty_values_were_held_are_named(
+    tmp_path: Path, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    shop = Shop(tmp_path, EMPTY_VALUES)
+    async with shop.serving(unpack_source(LAST_RELEASE, tmp_path_factory.mktemp("source"))):
+        await shop.send_all([("prices", "n,net,gross\n1,2,3\n,2,3\n1,,3\n2,,3\n1,2,\n")])
+    text = await asyncio.to_thread(shop.text)
+    assert re.findall(r"route prices: (\S+) is now null .* held (\d) .* write (.*) \(warning", text) == [
+        ("body.n", "1", "required(body.n)"),
+        ("map.price.net", "2", "round(decimal(required(body.net)), 2)"),
+    ]
 
 
 def test_a_store_of_this_version_gets_no_notes_of_earlier_upgrades(jobs: Shop) -> None:

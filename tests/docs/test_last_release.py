@@ -41,6 +41,7 @@ class Change:
 
 CHANGES: list[Change] = [
     Change("an error beside its code counted as delivered", route="answer 20[02] error", was="^done"),
+    Change("an empty value became a number of zeros", route=r"padLeft\(A", was="^done.*0{8}", now="has no value"),
 ]
 
 BROKEN_BY_0_5 = [

@@ -172,7 +172,7 @@ def make_upgrade_plan(file: Path | None, last: int) -> UpgradePlan:
                 raise ConfigError(errors)
             running = find_last_hash(config)
             bound = bind_offline(config)
-            impact, holds = asyncio.run(compare_with_stored(bound, registry, running, last))
+            impact, holds, ended_holds = asyncio.run(compare_with_stored(bound, registry, running, last))
             parked = count_stranded_work(bound, registry)
         findings = [describe_finding(problem) for problem in problems if problem.severity == "error"]
         shown = impact_json(impact, bound.names)
@@ -180,7 +180,7 @@ def make_upgrade_plan(file: Path | None, last: int) -> UpgradePlan:
             "running": running,
             "wanted": config.hash,
             "findings": findings,
-            "warnings": [str(problem) for problem in problems if problem.severity != "error"],
+            "warnings": [str(problem) for problem in problems if problem.severity != "error"] + ended_holds,
             "notices": list(map(describe_hold, holds)),
             "notes": read_upgrade_notes(config, registry, running),
             "impact": shown,

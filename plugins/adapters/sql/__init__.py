@@ -252,7 +252,7 @@ SOURCE: Final = Component(
     needs_with=driver_of,
     probe=probe,
     position=position,
-    traits=lambda options: [*source_traits(options), *_zone_traits(options)],
+    traits=lambda options: [*source_traits(options), *_zone_traits(options), "null values"],
     # With `growing` a restart reads again all rows above the floor, such as rows with a time in the future.
     source_id_lifetime=lambda options: 6 * 3600.0 if options.growing is None else None,
     rereads=lambda options: options.growing is not None or options.export is not None,

@@ -27,6 +27,14 @@ def is_number(value: Any) -> bool:
     return isinstance(value, int | Decimal) or (isinstance(value, str) and _NUMBER.fullmatch(value) is not None)
 
 
+class TooManyPlaces(ValueError):
+    """A number has more digits after the point than the `scale` of its column."""
+
+    def __init__(self, scale: int) -> None:
+        super().__init__(f"the column keeps {scale} digits after the point, and would round it")
+        self.scale = scale
+
+
 def exact(value: Any, scale: int | None) -> int | Decimal:
     """Converts a value for an exact column with `scale` digits after the point. Raises ValueError if it would be
     rounded.
@@ -44,7 +52,7 @@ def exact(value: Any, scale: int | None) -> int | Decimal:
         raise ValueError(NO_NUMBER) from None
     places = len(fraction.rstrip("0")) or len(whole.rstrip("0")) - len(whole)
     if scale is not None and places > scale and number:
-        raise ValueError(f"the column keeps {scale} digits after the point, and would round it")
+        raise TooManyPlaces(scale)
     return int(number) if scale == 0 and -(2**63) <= number < 2**63 else number
 
 

@@ -139,7 +139,7 @@ async def test_the_names_of_a_template_are_held_against_the_shape(tmp_path: Path
         ("Text.i = 1", "E375 according to map m, body.Doc.Text.i is not allowed"),
         ("Knid = 'body.k'", 'E375 according to map m, body.Doc.Knid is not allowed for doc@1; did you mean "Kind"?'),
         ("Line = { each = 'body.l', map = 'l' }\n[map.l]\nKind = 380", "E375 according to map m, body.Doc.Line.Price is missing"),
-        ("Line.Price = 'decimal(body.p)'", 'W359 according to map m, body.Doc.Line.Price["@unit"] is missing'),
+        ("Line.Price = 'decimal(required(body.p))'", 'W359 according to map m, body.Doc.Line.Price["@unit"] is missing'),
         ("Line.Price = 'body.p'\nLine.Line.Kind = 380", "E375 according to map m, body.Doc.Line.Line.Price is missing"),
         ("Kind = { text = 'OLD' }", 'W359 according to map m, body.Doc.Kind cannot be "OLD" for doc@1; its codes are NEW, 380'),
         ("Kind = 'body.a == 1 ? \"NEW\" : \"OLD\"'", 'W359 according to map m, body.Doc.Kind cannot be "OLD"'),

@@ -194,3 +194,15 @@ async def test_hl7_may_omit_a_component_but_not_a_segment(tmp_path):
     head = "MSH|^~\\&|HIS|A|LAB|B|20270104080000||ADT^A01|77|P|2.5\rPID|1||4711||DOE\r"
     found = await deliver(tmp_path, '{ read = "hl7" }, { map = "patient" }', head, head + "PV1|1\r")
     assert found == [{"id": "4711", "middle": None, "kind": None}]
+
+
+@pytest.mark.slow
+async def test_the_rows_of_a_part_get_the_same_nulls_as_single_rows(tmp_path):
+    text = CONFIG.replace("STEPS", '{ read = "csv" }, { split = "rows" }, { map = "row" }')
+    text = text.replace('target.out.memory = "out"', 'target.out = { file = "out", name = "a.jsonl", append = true }')
+    config = load(write_config(tmp_path, text, {}), registry())
+    async with open_config_harness(config, registry(), tmp_path, real=["out"]) as bus:
+        await bus.send("r", "sku,qty\n" + "A,1\nB,\n" * 20 + "C,n/a\n")
+        await bus.settled()
+    rows = [json.loads(line) for line in (tmp_path / "out" / "a.jsonl").read_text().splitlines()]
+    assert rows == [{"sku": "A", "qty": 1}, {"sku": "B", "qty": None}] * 20

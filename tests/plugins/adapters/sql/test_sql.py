@@ -433,11 +433,13 @@ async def test_a_value_that_its_column_would_change_is_refused(db: Server) -> No
 
 @on_postgresql
 async def test_the_elements_of_an_array_are_as_exact_as_other_values(db: Server) -> None:
-    db.run("CREATE TABLE t (prices numeric(9,2)[], times timestamp[], texts text[])")
+    db.run("CREATE TABLE t (price numeric(9,2), prices numeric(9,2)[], times timestamp[], texts text[])")
     async with opened(TARGET, db, table="t") as target:
         await target.deliver(delivery({"times": ["2025-03-01T10:00:00+01:00"], "texts": [{"a": True}]}))
-        with pytest.raises(Rejected, match="would round it"):
+        with pytest.raises(Rejected, match=r"would round it$"):
             await target.deliver(delivery({"prices": [1, 1.005]}))
+        with pytest.raises(Rejected, match=r"would round it.* write round\(body\.price, 2\)"):
+            await target.deliver(delivery({"price": "14.6775"}))
     assert db.run("SELECT times[1], texts[1] FROM t") == ['2025-03-01 09:00:00|{"a":true}']
 
 
