@@ -134,6 +134,11 @@ def list_routes(routes: Sequence[str] | None) -> str | None:
     return None if routes is None else json.dumps(routes)
 
 
+def join_keys(packed: bytes | None) -> dict[str, str]:
+    """Decodes the business keys of a message, with the values of a list in one text."""
+    return {name: value if isinstance(value, str) else ", ".join(value) for name, value in unpack_keys(packed).items()}
+
+
 def message_row(cells: Row) -> MessageRow:
     """Builds a MessageRow from a row of the MESSAGE query."""
     row = _OF_MESSAGE.read(cells)
@@ -148,9 +153,7 @@ def message_row(cells: Row) -> MessageRow:
         closed_at=row.closed_at,
         size=row.size,
         place=name_part(row.part, row.trace) if row.made == "part" else "",
-        keys={
-            name: value if isinstance(value, str) else ", ".join(value) for name, value in unpack_keys(row.keys).items()
-        },
+        keys=join_keys(row.keys),
         part=row.part,
         stage=row.stage,
         open=row.open,

@@ -22,7 +22,6 @@ from esb.admin.store import disk_usage
 from esb.admin.store.route_figures import read_volumes
 from esb.config.head import bus_time_zone
 from esb.config.model import Config
-from esb.config.pseudonyms import build_mask
 from esb.config.specs.bus import TlsOptions
 from esb.engine.routing.compiled_route import all_steps
 from esb.engine.store.outbox.accounting import HOUR_S
@@ -115,7 +114,7 @@ async def read_figures(control: ControlBus, request: NoParameters) -> AlertFigur
         "certificates": await read_certificates(control) if has_certificates else [],
         "disk_full": await _read_disk_full(control, now) if any(item.disk for item in specs) else [],
         "copies": [{"name": bus.store.node, "incidents": incidents}],
-        "causes": await control.query(read_causes, build_mask(config)) if watches_held else [],
+        "causes": await control.query(read_causes, config) if watches_held else [],
     }
 
 

@@ -7,15 +7,38 @@ from typing import Final
 from msgspec.structs import replace
 
 from esb.config.model import Config
+from esb.features.alerts.causes import HeldCause
 from esb.features.alerts.notification import list_owners
-from esb.features.alerts.records import AlertFinding, AlertIncident, Event, FindingKey, Notified, PendingNotification
+from esb.features.alerts.records import (
+    AlertFinding,
+    AlertIncident,
+    Event,
+    FindingKey,
+    HeldItems,
+    Notified,
+    PendingNotification,
+)
 from esb.groups import group_by
 
 FIRST_RETRY_S = 5.0
 """The first pause before a notification is sent again."""
 MAX_RETRY_S = 300.0
+FIRST_UPDATE_PAUSE_S: Final = 60.0
+"""The pause between the first two notifications of later failures. It doubles up to `MAX_UPDATE_PAUSE_S`."""
+MAX_UPDATE_PAUSE_S: Final = 3600.0
 GIVE_UP_S: Final = 7 * 86400.0
 """Seconds after the end of an incident for which its notifications are still tried."""
+
+
+def with_held_items(finding: AlertFinding, causes: Sequence[HeldCause]) -> AlertFinding:
+    """Returns a finding with the held items of its own among these causes."""
+    own = (HeldItems(it["count"], it["last"], it.get("digest", "")) for it in causes if it["id"] in finding.causes)
+    return replace(finding, held=_add_up(own))
+
+
+def _add_up(items: Iterable[HeldItems]) -> HeldItems:
+    ordered = [HeldItems(), *sorted(items, key=lambda item: (item.last, item.digest))]
+    return replace(ordered[-1], count=sum(item.count for item in ordered))
 
 
 def date_findings(
@@ -23,12 +46,16 @@ def date_findings(
 ) -> list[AlertFinding]:
     """Sets on each finding of an alert the time since which its condition holds without a break.
 
-    While a worker or node is missing, the findings keep their causes, which would otherwise seem new when it returns.
+    While a worker or node is missing, the findings keep their causes and items, which would otherwise seem new when it
+    returns.
     """
     pairs = [(item, before.get(item.key) or replace(item, since=now)) for item in findings]
-    return [
-        replace(new, since=old.since, causes=new.causes.union(old.causes if is_partial else ())) for new, old in pairs
-    ]
+    return [replace(_with_earlier(new, old) if is_partial else new, since=old.since) for new, old in pairs]
+
+
+def _with_earlier(new: AlertFinding, old: AlertFinding) -> AlertFinding:
+    held = old.held if old.held.count > new.held.count else new.held
+    return replace(new, causes=new.causes | old.causes, held=held)
 
 
 def update_incidents(
@@ -92,7 +119,10 @@ def _with_findings(
 ) -> AlertIncident:
     """Returns the incident with these findings, and with the notifications that are due for them."""
     rank = findings[0].rank
-    notified = {name: replace(item, rank=rank) for name, item in incident.notified.items()}
+    notified = {
+        name: replace(item, rank=rank, held=_still_held(item.held, _count_held(findings, name, config)))
+        for name, item in incident.notified.items()
+    }
     unsent = list(incident.unsent)
     waiting = {notice.channel for notice in incident.unsent}
     # An earlier version has stored its findings without causes, and has told of their items already.
@@ -101,10 +131,13 @@ def _with_findings(
     for channel, first_event, repeat in _list_recipients(findings, config, now):
         event = _due_event(incident.notified.get(channel), first_event, rank, repeat, now)
         has_new_cause = _list_causes(comparable, channel, config) - _list_causes(incident.findings, channel, config)
-        event = "worsened" if has_new_cause and event in (None, "reminder") else event
+        held = _count_held(findings, channel, config)
+        before = notified.get(channel, Notified(now, rank, held))
+        is_update = _is_update_due(before, held, _count_held(incident.findings, channel, config), now)
+        event = "worsened" if (has_new_cause or is_update) and event in (None, "reminder") else event
         if event is not None and channel not in waiting:  # a notification that waits gets the newest text
             waiting.add(channel)
-            notified[channel] = Notified(now, rank)
+            notified[channel] = Notified(now, rank, held, before.updates + is_update)
             unsent.append(PendingNotification(channel, event, now))
     worst = findings[0] if rank <= incident.worst.rank else incident.worst
     return replace(incident, findings=findings, worst=worst, notified=notified, unsent=tuple(unsent))
@@ -130,10 +163,34 @@ def _list_recipients(
 
 def _list_causes(findings: Iterable[AlertFinding], channel: str, config: Config) -> set[str]:
     """Returns the ids of the causes of held items, from the findings whose alerts notify this channel."""
-    own = (
-        item for item in findings if item.alert in config.alerts and channel in config.alerts[item.alert].spec.channels
-    )
-    return {cause for item in own for cause in item.causes}
+    return {cause for item in _of_channel(findings, channel, config) for cause in item.causes}
+
+
+def _of_channel(findings: Iterable[AlertFinding], channel: str, config: Config) -> list[AlertFinding]:
+    return [it for it in findings if it.alert in config.alerts and channel in config.alerts[it.alert].spec.channels]
+
+
+def _count_held(findings: Iterable[AlertFinding], channel: str, config: Config) -> HeldItems:
+    """Returns the held items of the findings whose alerts notify this channel. Two alerts may find the same."""
+    by_kind = {item.kind: item.held for item in _of_channel(findings, channel, config) if item.clear_since is None}
+    return _add_up(by_kind.values())
+
+
+def _still_held(known: HeldItems | None, held: HeldItems) -> HeldItems:
+    """Returns the items that a channel knows of, without those that have ended since then."""
+    return held if known is None else replace(known, count=min(known.count, held.count))
+
+
+def _is_update_due(notified: Notified, held: HeldItems, at_last_check: HeldItems, now: float) -> bool:
+    """Whether an item has failed since a channel's last notification, and the pause for such updates is over.
+
+    A larger number must last for two checks, because a row that comes again is held twice for a moment.
+    """
+    known = notified.held or held
+    has_other_newest = held.last > known.last and held.digest != known.digest
+    has_more = min(held.count, at_last_check.count) > known.count
+    pause_s = min(FIRST_UPDATE_PAUSE_S * 2 ** min(notified.updates - 1, 10), MAX_UPDATE_PAUSE_S)
+    return (has_other_newest or has_more) and (not notified.updates or now - notified.at >= pause_s)
 
 
 def _due_event(notified: Notified | None, first_event: Event, rank: int, repeat: float, now: float) -> Event | None:

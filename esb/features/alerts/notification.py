@@ -1,5 +1,5 @@
 """The content of a notification, in the form of each channel. It has numbers, error codes and names, such as those of
-files and fields, and never a value of a message. Pure functions."""
+files and fields, and no value of a message but its masked business key. Pure functions."""
 
 import html
 from collections.abc import Sequence
@@ -34,11 +34,13 @@ class RouteContact(Struct, frozen=True):
     runbook: str
 
 
-class NamedCause(Struct, frozen=True):
-    """A group of held items with one cause, as a notification lists it. `file` is the file name of the newest item."""
+class NamedCause(Struct, frozen=True, kw_only=True):
+    """A group of held items with one cause, as a notification lists it. `key` and `file` are of the newest item."""
 
     count: int
     condition: str
+    route: str = ""  # a node of an earlier release sends neither
+    key: str = ""
     file: str
     field: str
     code: str
@@ -46,7 +48,9 @@ class NamedCause(Struct, frozen=True):
     def __str__(self) -> str:
         title = code_title(self.code)
         code = self.code if title == self.code else f"{self.code} {title}"
-        names = (f"{self.count} {self.condition}", self.file and f"file {self.file}", self.field, code)
+        file = self.file and f"file {self.file}"
+        route = self.route and f"route {self.route}"
+        names = (f"{self.count} {self.condition}", route, self.key, file, self.field, code)
         return ", ".join(filter(None, names))
 
 

@@ -72,6 +72,14 @@ def delete_incidents(transaction: Transaction, ids: Iterable[str]) -> None:
     cursor_table.delete(transaction.db, _SOURCE, *ids)
 
 
+class HeldItems(Struct, frozen=True):
+    """The held items of a finding or an incident: their number, and the time and the digest of the newest."""
+
+    count: int = 0
+    last: str = ""
+    digest: str = ""
+
+
 class AlertFinding(Struct, frozen=True, kw_only=True):
     """One condition of one alert that holds for a subject such as `target.erp`. Its texts are esb's own words, names
     and numbers: they leave the machine. `clear_since` is set while it no longer holds and waits for `resolve_after`.
@@ -86,6 +94,7 @@ class AlertFinding(Struct, frozen=True, kw_only=True):
     routes: tuple[str, ...] = ()
     approvers: tuple[str, ...] = ()
     causes: frozenset[str] = frozenset()
+    held: HeldItems = HeldItems()
     since: float = 0.0
     clear_since: float | None = None
 
@@ -115,10 +124,16 @@ class PendingNotification(Struct, frozen=True):
 
 
 class Notified(Struct, frozen=True):
-    """The time of a channel's last notification of an incident, and the incident's rank at the last check."""
+    """The time of a channel's last notification of an incident, and the incident's rank at the last check.
+
+    `held` are the items that the channel knows of, and None in the record of an earlier version. `updates` counts its
+    notifications of later failures.
+    """
 
     at: float
     rank: int
+    held: HeldItems | None = None
+    updates: int = 0
 
 
 class AlertIncident(Struct, frozen=True, kw_only=True):

@@ -27,7 +27,7 @@ from esb.errors import EsbError, describe
 from esb.features.alerts.causes import HeldCause
 from esb.features.alerts.channels import NotSent, send_notification
 from esb.features.alerts.conditions import Observation, check_conditions
-from esb.features.alerts.lifecycle import after_attempt, date_findings, update_incidents
+from esb.features.alerts.lifecycle import after_attempt, date_findings, update_incidents, with_held_items
 from esb.features.alerts.notification import describe_incident
 from esb.features.alerts.records import (
     HELD_QUEUES,
@@ -96,7 +96,9 @@ class AlertWatcher:
         self._trends = Trends()
         self._findings: dict[FindingKey, AlertFinding] = {}
         self._incidents: dict[str, AlertIncident] = {}
-        self._causes: Sequence[HeldCause] = ()  # no incident stores the names of files, so none needs an erasure
+        self._causes: Sequence[
+            HeldCause
+        ] = ()  # no incident stores keys or the names of files, so none needs an erasure
         self._failing_since: float | None = None
 
     async def run(self, released: asyncio.Event) -> None:
@@ -165,6 +167,7 @@ class AlertWatcher:
         seen = Observation(config.written, status, figures, self._trends, now)
         self._causes = figures["causes"]
         found, undecided = _check_with_stored_names(seen, config.names)
+        found = [with_held_items(item, self._causes) for item in found]
         dated = date_findings(found, self._findings, now, is_partial=seen.is_partial)
         self._findings = {item.key: item for item in dated}
         updated = update_incidents(self._incidents.values(), self._findings.values(), undecided, config, now)

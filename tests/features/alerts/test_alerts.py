@@ -1,6 +1,7 @@
 """`[alert.*]` opens one incident for a cause, notifies once, and resolves it by itself."""
 
 import json
+import re
 import shutil
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -10,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec import convert
 from support.certificates import Authority
 from support.documents import blocks
 from support.http_peer import Peer, answer, peer
@@ -18,6 +20,7 @@ from support.servers.gnupg import gnupg
 
 from esb.admin.control_bus import create_control_bus
 from esb.admin.held.dead_letter_commands import discard_held
+from esb.admin.held.outdated_watch import OutdatedWatch
 from esb.admin.monitoring.incidents import list_incidents
 from esb.admin.monitoring.status import read_status
 from esb.admin.operation.pauses import pause, resume
@@ -26,6 +29,7 @@ from esb.cli.monitoring.status_problems import list_problems, needs_attention, n
 from esb.clock import VirtualClock
 from esb.errors import Rejected, StoreError, Unavailable
 from esb.features.alerts.endpoints import list_alerts
+from esb.features.alerts.notification import Notification, compose_mail
 from esb.features.alerts.watcher import AlertWatcher, group_reader
 from esb.network.pem import not_after
 from esb.testing.harness import RARE_MAINTENANCE_S, Harness, open_harness
@@ -152,8 +156,8 @@ async def test_repeats_are_folded_until_a_reminder_an_escalation_or_something_wo
     alert = 'dead = 1\ndown = true\nrepeat = "4h"\nescalate = { after = "30m", notify = ["pager"] }'
     async with watched(alert + AT_ONCE) as bus:
         await bus.send(422)
-        assert await bus.events() == ["ops opened target.erp"]
         await bus.send(422)
+        assert await bus.events() == ["ops opened target.erp"]
         assert await bus.events(29 * MINUTE) == []
         assert await bus.events(MINUTE) == ["pager escalated target.erp"]
         (reminder,) = await bus.check(3.5 * HOUR)
@@ -523,7 +527,8 @@ async def test_each_new_cause_is_told_with_file_field_and_code_while_an_old_one_
         (opened,) = await drop(bus, "north.csv", "price,pack\non request,1\n")
         (cause,) = opened["causes"]
         assert (cause["file"], cause["field"], cause["code"]) == ("north.csv", "map.price.price", "M259")
-        assert await drop(bus, "east.csv", "price,pack\nask Huber,2\n") == []
+        (later,) = await drop(bus, "east.csv", "price,pack\nask Huber,2\n")
+        assert (later["event"], later["causes"][0]["file"]) == ("worsened", "east.csv")
         bus.restart()
         (worse,) = await drop(bus, "south.csv", "price,pack\n3,Huber\n")
         assert worse["event"] == "worsened"
@@ -532,6 +537,55 @@ async def test_each_new_cause_is_told_with_file_field_and_code_while_an_old_one_
         (broken,) = await drop(bus, "west.csv", "price,price\n1,1\n")
         assert (broken["causes"][0]["file"], broken["causes"][0]["code"][0]) == ("west.csv", "M")
         assert await bus.check(HOUR) == []
+
+
+KEYED = """
+[route.bills]
+owner = "sales@example.org"
+from = { memory = "bills" }
+do = [{ read = "json" }]
+keys = { bill = "{body.nr}", payer = "{body.iban}" }
+to = ["shop"]
+"""
+
+
+async def refuse_bill(bus: Watched, number: int) -> None:
+    await bus.send(422, route="bills", body=json.dumps({"nr": number, "iban": "DE02120300000000202051"}))
+
+
+@pytest.mark.slow
+async def test_each_later_failure_is_told_with_route_key_and_code_at_growing_intervals() -> None:
+    async with watched(f"dead = 1{AT_ONCE}{KEYED}") as bus:
+        await refuse_bill(bus, 1)
+        (opened,) = await bus.check(1)
+        mail = compose_mail(convert(opened, Notification), "esb@example.org", ["a@example.org"], "").get_content()
+        assert re.search(r"Cause: 1 dead, route bills, bill 1, payer \*\*\*, target.shop, D\d+ ", mail)
+        assert "DE0212" not in json.dumps(opened)
+        for number, pause_s in ((2, 0), (3, MINUTE), (4, 2 * MINUTE)):
+            await refuse_bill(bus, number)
+            assert not pause_s or await bus.check(pause_s - 1) == []
+            (later,) = await bus.check(1)
+            assert (later["event"], later["causes"][0]["key"].split(",")[0]) == ("worsened", f"bill {number}")
+        assert await bus.check(HOUR) == []
+
+
+@pytest.mark.slow
+async def test_a_row_that_comes_again_is_no_later_failure_unless_both_stay_held() -> None:
+    put = '\n[target.api]\nhttp = "PUT http://127.0.0.1:9/{body.nr}"\n'
+    async with watched(f"dead = 1{AT_ONCE}{KEYED.replace('shop', 'api')}{put}") as bus:
+
+        async def poll() -> list[str]:
+            bus.harness.targets["api"].answer(422)
+            await bus.harness.send("bills", '{"nr": 1, "iban": ""}')
+            await bus.harness.settled()
+            return await bus.events(1)
+
+        assert await poll() == ["ops opened target.api"]
+        assert await poll() == []
+        await OutdatedWatch(bus.bus).check()
+        assert await bus.events(MINUTE) == []
+        assert await poll() == []
+        assert await bus.events(1) == ["ops worsened target.api"]
 
 
 @pytest.mark.slow
@@ -595,6 +649,6 @@ async def test_an_incident_outlasts_a_rename_and_is_told_under_the_new_names() -
         assert reminder["owners"] == opened["owners"]
         assert (reminder["subject"], reminder["routes"][0]["name"]) == ("target.sap", "sales")
         assert reminder["reasons"] == ["target erp is closed"]
-        assert reminder["causes"] == opened["causes"] != []
+        assert reminder["causes"] == [{**opened["causes"][0], "route": "sales"}]
         [listed] = (await group_reader(bus.bus)("/alerts"))["incidents"]
         assert "erp" not in json.dumps(listed)
