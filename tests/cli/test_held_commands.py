@@ -1,6 +1,7 @@
 """`esb held` as a person types it at a running and a stopped bus."""
 
 import json
+import re
 import shlex
 import tomllib
 from collections import Counter
@@ -183,6 +184,17 @@ def test_an_edit_is_noted_and_keeps_the_original(shop: Shop, tmp_path: Path) -> 
     assert (refused.exit_code, refused.stderr) == (1, "1 held again\n")
     (again,) = shop.json("held", "show", name)["letters"]
     assert again["failing"]["text"] == '{"total": 5}', "what the target refused this time"
+
+
+def test_a_trace_shows_each_hold_and_who_has_edited_and_released_the_message(shop: Shop, tmp_path: Path) -> None:
+    name = shop.send("orders", '{"price": 2}')
+    (tmp_path / "mended.json").write_text('{"total": 5}')
+    shop.call("held", "edit", name, str(tmp_path / "mended.json"), "--reason", "a slip")
+    shop.call("held", "release", name)
+    shop.call("held", "discard", f"{name}.strict", "--reason", "no name")
+    events = re.findall(r"(?m)^ *20\S+  (held: .*|\w+ed by [^n].*)", shop.call("trace", name).stdout)
+    expected = r"held: .*M251\)|edited by \S+: a slip|released by \S+|held: .*D471\)|discarded by \S+: no name"
+    assert all(re.fullmatch(*pair) for pair in zip(expected.split("|"), events, strict=True)), events
 
 
 def test_a_quarantined_message_shows_what_it_was_at_the_step_that_failed_r20(shop: Shop) -> None:

@@ -82,6 +82,15 @@ async def edit(store: Store, name: str, data: bytes, act: OperatorAction) -> Act
     return acted
 
 
+async def edit_unchanged(store: Store, box: HeldQueue) -> None:
+    """Edits each item to the body that it has, so that a newer value does not end it."""
+    for item in await found(store, box):
+        opened = await _known(store, item.id)
+        body = opened.edited or opened.sent or opened.original
+        assert body is not None
+        await edit(store, item.id, bytes_of(store, body) or b"", OperatorAction(what="edit"))
+
+
 async def resend(store: Store, name: str, act: OperatorAction, *, target: str | None = None) -> ActionResult:
     opened = await _known(store, name)
     rows = [item.row for item in opened.journey.deliveries if target in (None, item.target)]

@@ -16,7 +16,7 @@ _BUS_COMPONENTS: Final = frozenset({
     "notify", "planners", "policy", "queue", "restore", "retain", "store", "subscription", "table", "topics", "upkeep",
 })  # fmt: skip
 """The kinds of components whose problems esb words itself, and that are not about the content of a message."""
-_PLAIN_DECISIONS: Final = ("step", "part", "rows", "format", "after", "copy_for", "lookups")
+_PLAIN_DECISIONS: Final = ("holds", "step", "part", "rows", "format", "after", "copy_for", "lookups")
 """The decisions of planning that tell no value of the message, as its cases would."""
 _ERROR_FACTS: Final = ("code", "place", "line", "column", "severity", "rule")
 

@@ -1,13 +1,14 @@
-"""Marks the held items whose targets have all got a newer value, so that they are no problem any more.
+"""Ends the held items whose targets have all got a newer value, and those that have come and failed again.
 
-It works beside the deliveries, and indexes them only while a held item waits for a newer value. The status reads only
-the counts of the marks."""
+It works beside the deliveries, and indexes them only while a held item waits for a newer value. An outdated item that
+cannot be ended gets a mark. The status reads only the counts of the marks."""
 
+import hashlib
 import json
 import logging
 import sqlite3
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from itertools import chain, groupby
 from operator import attrgetter
@@ -25,8 +26,10 @@ from esb.engine.store.outbox.transaction import Transaction, read_deliveries
 from esb.engine.store.outbox.value_index import ValueIndex
 from esb.engine.store.outbox.value_indexing import IndexFilling
 from esb.engine.store.sqlite.body_table import file_of
-from esb.engine.store.staged.open_messages import messages_with_answers
+from esb.engine.store.staged.open_messages import messages_with_answers, stored_messages
+from esb.engine.store.staged.replaced_items import end_replaced
 from esb.errors import describe
+from esb.groups import group_pairs
 from esb.message.delivery_marks import RESPONSE_ROUTE_KEY
 
 log = logging.getLogger("esb.admin")
@@ -39,12 +42,15 @@ ROWS_PER_PAUSE_S: Final = 5000
 _LISTED: Final = "IN (SELECT value FROM json_each(?))"
 _GROUPS: Final = f"""SELECT route, target, n FROM held_group WHERE NOT is_outdated
 AND (target {_LISTED} OR (target = '' AND route {_LISTED}))"""
+_CHANGES: Final = "SELECT sum(n), (SELECT max(rowid) FROM action), (SELECT max(mark) FROM held_mark) FROM held_group"
 _TOTALS: Final = f"SELECT name, entry, n FROM account_total WHERE book = 'deliveries' AND name {_LISTED}"
 # An item that blocks its line needs a person in any case. A poison message must not be planned again, and one
 # that no case has taken may be meant for any target.
-_HELD: Final = f"""SELECT h.route, h.id, h.target, d.edited, d.ended_at FROM held h CROSS JOIN delivery d ON d.id = h.id
+_HELD: Final = f"""SELECT h.route, h.id, h.target, d.edited, d.ended_at, d.message, h.fingerprint
+FROM held h CROSS JOIN delivery d ON d.id = h.id
 WHERE {{0}} AND h.target {_LISTED} AND NOT h.is_outdated AND d.line IS NULL AND d.{IS_TO_RECIPIENT}
-UNION ALL SELECT h.route, h.id, '', m.edited, m.closed_at FROM held h CROSS JOIN message m ON m.id = h.id
+UNION ALL SELECT h.route, h.id, '', m.edited, m.closed_at, m.id, h.fingerprint
+FROM held h CROSS JOIN message m ON m.id = h.id
 WHERE {{0}} AND h.target = '' AND h.route {_LISTED} AND NOT h.is_outdated AND m.cause IS NOT 'poison'
 AND m.cause IS NOT 'no-case' AND m.made <> 'call' AND NOT EXISTS (SELECT 1 FROM turn WHERE message = m.id)"""
 
@@ -59,10 +65,19 @@ class _Item(NamedTuple):
     target: str
     edited: int | None
     ended_at: float | None
+    message: int
+    fingerprint: str
+
+
+class _Input(NamedTuple):
+    """The message of a held item: its id, and the SHA-256 of its body as it came in."""
+
+    uid: str
+    digest: bytes
 
 
 async def watch_held(bus: Bus) -> None:
-    """The background task that marks held items as outdated once their targets have newer values.
+    """The background task that ends the held items which later ones have replaced.
 
     Runs until cancelled.
     """
@@ -81,8 +96,8 @@ async def watch_held(bus: Bus) -> None:
 
 
 class OutdatedWatch:
-    """Marks a held item as outdated once later deliveries have replaced all its values. It belongs to one
-    configuration.
+    """Ends a held item once later deliveries have replaced all its values, or a later item is the same. It belongs to
+    one configuration.
     """
 
     def __init__(self, bus: Bus) -> None:
@@ -93,9 +108,10 @@ class OutdatedWatch:
         }
         self._counts: tuple[object, object] = (None, None)
         self._writes: dict[_Item, Sequence[Write]] = {}
+        self._inputs: dict[_Item, _Input | None] = {}
 
     async def check(self) -> int:
-        """Marks the items that are outdated by now. Returns roughly how many rows it has read."""
+        """Ends the items that are repeated or outdated by now. Returns roughly how many rows it has read."""
         query = self._store.query
         before = self._counts
         if not self.places.keys:
@@ -105,6 +121,7 @@ class OutdatedWatch:
             return 0
         if self._counts[0] != before[0]:
             await self._follow_held()
+            await self._end_repeated()
         work = len(self._writes)
         for target, filling in self._fillings.items():
             writes = [write for write in chain.from_iterable(self._writes.values()) if write.target == target]
@@ -115,7 +132,7 @@ class OutdatedWatch:
             outdated = await query(self._list_outdated, index, items)
             work += index.count_read()
             if outdated:
-                await self._store.write(partial(self._mark, items=outdated))
+                await self._store.write(partial(self._end_outdated, newer=outdated))
         return work
 
     def _list_names(self, db: sqlite3.Connection) -> tuple[str, str]:
@@ -130,7 +147,7 @@ class OutdatedWatch:
         names = self._list_names(db)
         if not (groups := db.execute(_GROUPS, names).fetchall()):
             return None, None
-        everything = db.execute("SELECT sum(n), (SELECT max(rowid) FROM action) FROM held_group").fetchone()
+        everything = db.execute(_CHANGES).fetchone()
         return (groups, everything), db.execute(_TOTALS, names[:1]).fetchall()
 
     def _read_held(self, db: sqlite3.Connection, among: Sequence[_Item] = ()) -> list[_Item]:
@@ -157,6 +174,35 @@ class OutdatedWatch:
         for filling in self._fillings.values():
             filling.rewind(oldest)
 
+    async def _end_repeated(self) -> None:
+        """Ends the items that a later one repeats. The later one stays, because it has the right age for a release."""
+        alike = group_pairs((_likeness(item, writes), item) for item, writes in self._writes.items() if writes)
+        compared = [item for items in alike.values() if len(items) > 1 for item in items if item.edited is None]
+        self._inputs = {item: self._inputs[item] for item in compared if item in self._inputs}
+        for items in in_batches([item for item in compared if item not in self._inputs]):
+            self._inputs |= await self._store.query(_read_inputs, items)
+        inputs = {item: found for item, found in self._inputs.items() if found}
+        later: dict[_Item, _Item] = {}
+        for items in alike.values():
+            for same in group_pairs((inputs[item].digest, item) for item in items if item in inputs).values():
+                later |= self._pair_with_newest(same)
+        for items in in_batches(list(later)):
+            pairs = {item: (later[item], inputs[later[item]].uid) for item in items}
+            await self._store.write(partial(self._end_paired, pairs=pairs))
+
+    def _pair_with_newest(self, items: Sequence[_Item]) -> dict[_Item, _Item]:
+        """Returns the newest of these equal items for each older one. Rows of one list do not repeat each other."""
+        ages = {item: self._writes[item][0].age for item in items}
+        newest = max(items, key=ages.__getitem__)
+        return {item: newest for item in items if ages[item][0] < ages[newest][0]}
+
+    def _end_paired(self, transaction: Transaction, pairs: Mapping[_Item, tuple[_Item, str]]) -> None:
+        """Ends each item in favour of the later one with the given id, if both are still held as they were."""
+        held = set(self._read_held(transaction.db, [*pairs, *(later for later, _ in pairs.values())]))
+        for item, (later, uid) in pairs.items():
+            if item in held and later in held:
+                end_replaced(transaction, item.row, is_message=not item.target, cause="repeated", newer=uid)
+
     def _read_writes(self, db: sqlite3.Connection, items: Sequence[_Item]) -> dict[_Item, Sequence[Write]]:
         age_of = age_reader(db)
         by_row = {item.row: item for item in items}
@@ -164,14 +210,37 @@ class OutdatedWatch:
         found = {by_row[it.row]: self.places.of_delivery(db, it, age_of(it.message)) for it in plain}
         return {item: writes for item, writes in found.items() if are_known(writes)}
 
-    def _list_outdated(self, db: sqlite3.Connection, index: ValueIndex, items: Sequence[_Item]) -> list[_Item]:
+    def _list_outdated(self, db: sqlite3.Connection, index: ValueIndex, items: Sequence[_Item]) -> dict[_Item, str]:
+        """Returns the items whose values are all replaced, each with the id of a newer delivery."""
         index.load(db, (write for item in items for write in self._writes[item]))
         verdicts = {item: index.judge_loaded(db, self._writes[item], ignored=()) for item in items}
-        return [item for item, own in verdicts.items() if all(verdict.has_arrived for verdict in own)]
+        return {item: own[0].newer for item, own in verdicts.items() if all(verdict.has_arrived for verdict in own)}
 
-    def _mark(self, transaction: Transaction, items: Sequence[_Item]) -> None:
-        for item in set(items).intersection(self._read_held(transaction.db, items)):
-            set_mark(transaction.db, item.row, is_message=not item.target, is_outdated=True)
+    def _end_outdated(self, transaction: Transaction, newer: Mapping[_Item, str]) -> None:
+        for item in newer.keys() & self._read_held(transaction.db, list(newer)):
+            is_message = not item.target
+            if not end_replaced(transaction, item.row, is_message=is_message, cause="overwritten", newer=newer[item]):
+                set_mark(transaction.db, item.row, is_message=is_message, is_outdated=True)
+
+
+def _likeness(item: _Item, writes: Sequence[Write]) -> tuple[object, ...]:
+    """Returns all that two repeats share beside their input: the route, the failure, and the records and columns.
+
+    An equal key alone proves nothing, because the key may be the fault, as in a shortened number. The content is left
+    out, because a step may add the time to it.
+    """
+    records = frozenset(write._replace(age=(), content="") for write in writes)
+    return item.route, item.target, item.fingerprint, records
+
+
+def _read_inputs(db: sqlite3.Connection, items: Sequence[_Item]) -> dict[_Item, _Input | None]:
+    """Reads the input of each item. It is None if the body is edited, deleted or empty."""
+    inputs = {}
+    for message in stored_messages(db, list({item.message for item in items}), partial(file_of, db)):
+        digest = hashlib.sha256(message.body).digest() if message.body else message.body_sha256
+        if digest and message.size and not message.is_edited:
+            inputs[message.row] = _Input(message.uid, digest)
+    return {item: inputs.get(item.message) for item in items}
 
 
 def _read_messages(db: sqlite3.Connection, items: Sequence[_Item]) -> list[HeldMessage]:

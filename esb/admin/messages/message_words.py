@@ -10,7 +10,7 @@ from esb.errors import counted
 from esb.message.csv.joined_rows import name_row
 from esb.redaction import one_line, printable
 lazy from esb.admin.held.release_preview import ReleasePreview, WriteJson
-lazy from esb.admin.messages.message_view import DecidedCase, MessageDetails
+lazy from esb.admin.messages.message_view import DecidedCase, MessageDetails, MessageEdit
 lazy from esb.admin.messages.step_view import ExplanationJson
 lazy from esb.admin.messages.waiting_reasons import HaltJson
 lazy from esb.admin.serializers import AttemptJson
@@ -32,9 +32,43 @@ MADE_WORDS = frozendict(
 )
 """Words for each way in which a message is made from another one."""
 
-_DECISION_DETAILS = ("part", "rows", "carry", "raw_json", "leaves", "types", "known_to", "held_in", "xml_losses")
+_DECISION_DETAILS = (
+    "part",
+    "rows",
+    "carry",
+    "raw_json",
+    "leaves",
+    "types",
+    "known_to",
+    "held_in",
+    "holds",
+    "xml_losses",
+)
 """Decisions that are not printed, or are printed in another form."""
 MAX_QUERY_CHARS: Final = 500
+_ACTION_VERBS: Final = frozendict(
+    hold="held",
+    edit="edited",
+    replan="updated",
+    replay="replayed",
+    release="released",
+    waive="rule waived",
+    discard="discarded",
+)
+
+
+def format_action(action: MessageEdit) -> str:
+    """An event in the repair of a message, such as "released by ada"."""
+    verb = _ACTION_VERBS[action["what"]]
+    return f"{verb} by {action['by']}" if action["by"] else verb
+
+
+def list_repairs(actions: Sequence[MessageEdit]) -> list[MessageEdit]:
+    """Leaves out the action on a delivery that is part of an action on its message. A withdrawn delivery would seem to
+    be replayed to its wrong target.
+    """
+    on_message = {(action["at"], action["what"]) for action in actions if not action["target"]}
+    return [it for it in actions if not (it["target"] and (it["at"], it["what"]) in on_message)]
 
 
 def left_out_parts(message: MessageDetails) -> list[str]:

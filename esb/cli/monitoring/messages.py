@@ -3,6 +3,7 @@
 import time
 from collections.abc import Mapping, Sequence
 from functools import partial
+from operator import itemgetter
 from pathlib import Path
 from typing import Any, cast
 
@@ -10,12 +11,14 @@ import click
 
 from esb.admin.messages.message_words import (
     MADE_WORDS,
+    format_action,
     format_case,
     format_decision,
     format_failure,
     format_place,
     format_rows,
     left_out_parts,
+    list_repairs,
     single_hit,
     with_place,
 )
@@ -34,6 +37,7 @@ lazy from esb.admin.messages.message_view import (
     DecidedCase,
     DeliveryDetails,
     MessageDetails,
+    MessageEdit,
     MessageList,
     MessageWithBody,
     list_messages,
@@ -266,8 +270,8 @@ def tail(file: Path | None, as_json: bool, route: str | None, every: float, coun
 @config_option
 @json_option
 def trace(name: str, file: Path | None, as_json: bool) -> None:
-    """Show the history of a message: where it came from, why it was sent to its targets, and every attempt to
-    deliver it.
+    """Show the history of a message: where it came from, why it was sent to its targets, every attempt to
+    deliver it, and who has repaired it.
 
     Name the message by its ID, or by a business key that the route defines in `keys`, such as order=4711 or just
     4711."""
@@ -290,9 +294,13 @@ def _print_journey(item: TracedMessage) -> None:
     if item["waits"] is not None:
         print_line(f"   {item['waits']['why']}; to do: {item['waits']['do']}")
     print_lines(f"   note: {printable(note)}" for note in cast(list[str], item["trace"].get("notes", [])))
+    repairs = list_repairs(item["actions"])
+    print_lines(_format_repair(action) for action in repairs if not action["target"])
     print_cases(item["cases"])
     for row in item["deliveries"]:
-        _print_delivery(row, has_rows="rows" in item["trace"])
+        own = [action for action in repairs if action["target"] == row["target"]]
+        repairs = [action for action in repairs if action["target"] != row["target"]]
+        _print_delivery(row, own, has_rows="rows" in item["trace"])
         print_sent(row)
     if rows := format_rows(item):
         print_line(f"rows: {rows}")
@@ -301,15 +309,22 @@ def _print_journey(item: TracedMessage) -> None:
         print_line(f"{child['accepted']}  {how} {child['route']}: {child['id']}  {child['state']}")
 
 
-def _print_delivery(row: DeliveryDetails, *, has_rows: bool) -> None:
+def _format_repair(action: MessageEdit) -> str:
+    return printable(f"{action['at']}  {format_action(action)}: {action['why']}".removesuffix(": "))
+
+
+def _print_delivery(row: DeliveryDetails, repairs: Sequence[MessageEdit], *, has_rows: bool) -> None:
     print_line(f"-> {row['id']}  {row['state']}")
     was_asked = False
+    events = []
     for attempt in row["history"]:
         text = printable(" ".join(str(value) for value in attempt["said"].values()))
         attempted = f"attempt {attempt['n']} by {attempt['node']}: {format_failure(attempt, row['target'])}"
         if was_asked := attempt["class"] == "question":
             attempted = f"question by {attempt['node']}: {attempt['code']}"
-        print_line(f"   {attempt['at']}  {attempted} {text}")
+        events.append((attempt["at"], f"{attempt['at']}  {attempted} {text}"))
+    events += [(action["at"], _format_repair(action)) for action in repairs]
+    print_lines((line for _, line in sorted(events, key=itemgetter(0))), prefix="   ")
     if row["state"] == "delivered":
         note = f": {printable(row['note'][:200])}" if (was_asked or has_rows) and row["note"] else ""
         print_line(f"   {row['ended']}  delivered by {row['node']}{note}")

@@ -2,27 +2,30 @@
 
 import asyncio
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Final
+from typing import Final, cast
 
 from aiohttp import web
 from msgspec import Struct
 
 from esb.admin.api.merge_rules import gaps_of
 from esb.admin.messages.message_trace import MAX_MESSAGES, Trace, TracedMessage, trace_message
-from esb.admin.messages.message_view import DeliveryDetails
+from esb.admin.messages.message_view import DeliveryDetails, MessageEdit
 from esb.admin.messages.message_words import (
     MADE_WORDS,
+    format_action,
     format_case,
     format_failure,
     format_place,
     format_rows,
     left_out_parts,
+    list_repairs,
 )
 from esb.admin.messages.search import search_messages
 from esb.admin.request_types import SearchRequest, TraceRequest
 from esb.engine.store.outbox.early_retries import CIRCUIT_OPEN, RETRY_AFTER
 from esb.engine.store.outbox.file_names import received_name
 from esb.engine.store.records import QUESTION_CLASS
+from esb.errors import capitalize
 from esb.features.page.formats import to_seconds
 from esb.features.page.page_request import PageRequest, Refused
 from esb.features.page.rendering import url
@@ -31,13 +34,6 @@ from esb.features.page.states import name_state, show_state
 MESSAGES_OF_PAGE: Final = 20
 """Messages with the key that one page traces."""
 MAX_EVENTS: Final = 1000
-_VERBS: Final = frozendict(
-    replan="Updated",
-    replay="Replayed",
-    release="Released",
-    waive="Rule waived",
-    discard="Discarded",
-)
 
 
 class TimelineEvent(Struct, frozen=True, kw_only=True):
@@ -63,26 +59,14 @@ def list_events(journeys: Sequence[TracedMessage]) -> list[TimelineEvent]:
 
 
 def _message_events(item: TracedMessage) -> Iterator[TimelineEvent]:
+    repairs = list_repairs(item["actions"])
+    notes = cast(list[str], item["trace"].get("notes", []))
     place = {"message": item["id"], "route": item["route"], "node": item["node"]}
     taken = "; ".join(f"case {case['case']}: {format_case(case)}" for case in item["cases"] if case["true"])
     yield TimelineEvent(at=to_seconds(item["accepted"]), tone="info", title=_arrival_title(item), detail=taken, **place)
     for part in left_out_parts(item):
         yield TimelineEvent(at=to_seconds(item["accepted"]), tone="info", title="Left out", detail=part, **place)
-    actions = item["actions"]
-    on_message = {(action["at"], action.get("what")) for action in actions if not action["target"]}
-    for action in actions:
-        if action["target"] and (action["at"], action.get("what")) in on_message:
-            continue  # a withdrawn delivery would seem to be replayed to its wrong target
-        verb = _VERBS.get(action.get("what"), "Edited")
-        title = f"{verb} by {action['by']}" if action["by"] else verb
-        yield TimelineEvent(
-            at=to_seconds(action["at"]),
-            tone="info",
-            title=title,
-            detail=action["why"],
-            target=action["target"],
-            **place,
-        )
+    yield from (_action_event(action, place) for action in repairs if not action["target"])
     if item["waits"] is not None:
         yield TimelineEvent(at=None, tone="waiting", title="Waits", detail=item["waits"]["why"], **place)
     if item["closed"] and (item["reason"] or item["parts"] or not (item["deliveries"] or item["handed"])):
@@ -93,7 +77,23 @@ def _message_events(item: TracedMessage) -> Iterator[TimelineEvent]:
         yield TimelineEvent(at=to_seconds(item["closed"]), tone=tone, title=title, detail=detail, **place)
     for delivery in item["deliveries"]:
         tag = "write" if delivery["writes"] else ""
-        yield from _delivery_events(delivery, {**place, "tag": tag})
+        own = [_action_event(action, place) for action in repairs if action["target"] == delivery["target"]]
+        repairs = [action for action in repairs if action["target"] != delivery["target"]]
+        yield from _delivery_events(delivery, {**place, "tag": tag}, own)
+    for note in notes:
+        at = to_seconds(item["closed"] or item["accepted"])
+        yield TimelineEvent(at=at, tone="info", title="Note", detail=note, **place)
+
+
+def _action_event(action: MessageEdit, place: Mapping[str, str]) -> TimelineEvent:
+    return TimelineEvent(
+        at=to_seconds(action["at"]),
+        tone="attention" if action["what"] == "hold" else "info",
+        title=capitalize(format_action(action)),
+        detail=action["why"],
+        target=action["target"],
+        **place,
+    )
 
 
 def _arrival_title(item: TracedMessage) -> str:
@@ -107,7 +107,9 @@ def _arrival_title(item: TracedMessage) -> str:
     return f"Received {received_name(item['source'])}".strip()
 
 
-def _delivery_events(delivery: DeliveryDetails, of_message: Mapping[str, str]) -> Iterator[TimelineEvent]:
+def _delivery_events(
+    delivery: DeliveryDetails, of_message: Mapping[str, str], repairs: Sequence[TimelineEvent]
+) -> Iterator[TimelineEvent]:
     target = delivery["target"]
     state = delivery["state"]
     place = {**of_message, "target": target}
@@ -119,6 +121,7 @@ def _delivery_events(delivery: DeliveryDetails, of_message: Mapping[str, str]) -
         is_question = attempt["class"] == QUESTION_CLASS
         tone, title = ("waiting", "Has it arrived?") if is_question else ("failing", title)
         yield TimelineEvent(at=to_seconds(attempt["at"]), tone=tone, title=title, detail=detail, **place | node)
+    yield from repairs
     if delivery["ended"]:
         detail = delivery["note"] if state == "delivered" else delivery["reason"]
         tone = show_state(state).tone

@@ -7,7 +7,17 @@ import pytest
 from esb.admin.held.actions import ACTIONS, Circumstances, advise, name_hold
 from esb.message.causes import Cause, DeliveryCause, MessageCause
 
-NEVER_HELD = {"circuit-open", "discarded", "erased", "occupied", "replayed", "unmounted", "unnumbered"}
+NEVER_HELD = {
+    "circuit-open",
+    "discarded",
+    "erased",
+    "occupied",
+    "overwritten",
+    "repeated",
+    "replayed",
+    "unmounted",
+    "unnumbered",
+}
 
 
 @pytest.mark.parametrize("cause", sorted({*get_args(MessageCause), *get_args(DeliveryCause)} - NEVER_HELD))

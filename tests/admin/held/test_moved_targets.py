@@ -125,7 +125,7 @@ async def test_a_dead_letter_of_the_removed_target_becomes_outdated_in_an_encryp
         await shop.update()
         await shop.move()
         await shop.watch()
-        assert await shop.count("held WHERE is_outdated") == 1
+        assert await shop.count("delivery WHERE state = 'superseded' AND cause = 'overwritten'") == 1
 
 
 async def test_a_later_message_of_a_business_key_is_found_at_the_removed_target(tmp_path):

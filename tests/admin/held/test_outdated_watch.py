@@ -1,4 +1,4 @@
-"""A held item is no problem once all its targets have got a newer value, and only then."""
+"""A held item ends once all its targets have got a newer value, or the same is held again, and only then."""
 
 import re
 import sqlite3
@@ -14,13 +14,13 @@ from esb.admin.control_bus import create_control_bus
 from esb.admin.endpoints import find_endpoint
 from esb.admin.held.dead_letter_commands import list_held, release_held
 from esb.admin.held.outdated_watch import OutdatedWatch
+from esb.admin.messages.message_trace import trace_message
 from esb.admin.monitoring.incidents import find_incidents
 from esb.admin.monitoring.status import read_status
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.sqlite.selects import select_value
 from esb.features.alerts.causes import read_causes
 from esb.features.alerts.gauges import alarm_gauges, read_details
-from esb.message.masking import Mask
 from esb.testing.harness import open_harness
 
 pytestmark = pytest.mark.slow
@@ -95,6 +95,21 @@ class Shop:
     async def held(self, **selection):
         return await list_held(self.control, {"kind": "held", **selection})
 
+    async def count_held(self):
+        return sum(group["count"] for group in (await self.held())["groups"])
+
+    async def keep_held(self):
+        for queue in ("quarantine", "dead"):
+            await held_items.edit_unchanged(self.harness.bus.store, queue)
+
+    async def trace(self, item):
+        return (await trace_message(self.control, {"id": item["id"]}))["journeys"][-1]
+
+    async def only_item(self):
+        held = await self.held()
+        [item] = [*held["messages"], *held["deliveries"]]
+        return item
+
     async def set_paused(self, verb, target):
         request = {"scope": "target", "name": target, "actor": "ada", "reason": "maintenance"}
         await find_endpoint("POST", verb).handler(self.control, request)
@@ -121,7 +136,91 @@ async def test_only_a_delivered_newer_value_of_its_key_ends_the_problem(tmp_path
         assert await shop.load(f"A,2 B,{wrong}")
         assert await shop.load("A,3")
         assert not await shop.load("A,4 B,4")
-        assert [(group["count"], group["outdated"]) for group in (await shop.held())["groups"]] == [(1, 1)]
+        assert await shop.count_held() == 0
+
+
+@pytest.mark.soak(ci_step=7)
+@pytest.mark.parametrize("wrong", ["x", "-1"])
+@pytest.mark.parametrize("job", BY_KEY)
+async def test_a_list_that_brings_the_same_bad_row_again_adds_no_item(tmp_path, job, wrong):
+    async with open_shop(tmp_path, *BY_KEY[job]) as shop:
+        for _ in range(3):
+            assert await shop.load(f"A,1 B,{wrong}")
+            assert await shop.count_held() == 1
+
+
+@pytest.mark.parametrize(("wrong", "encrypt"), [("x", False), ("-1", True)])
+async def test_the_trace_of_a_replaced_row_keeps_its_reason_and_names_the_later_one(tmp_path, wrong, encrypt):
+    async with open_shop(tmp_path, encrypt=encrypt) as shop:
+        await shop.load(f"A,1 B,{wrong}")
+        first = await shop.only_item()
+        await shop.load(f"C,1 A,2 B,{wrong}", "b.csv")
+        second = await shop.only_item()
+        await shop.load("B,2", "c.csv")
+        for item, note in ((first, f"by {second['id'][:36]}, which is the same"), (second, "a newer value")):
+            traced = await shop.trace(item)
+            assert traced["state"] == "superseded"
+            assert (traced["deliveries"] or [traced])[0]["reason"] == item["reason"]
+            assert note in traced["trace"]["notes"][0]
+
+
+@pytest.mark.parametrize(
+    ("changes", "lists"),
+    [
+        ([], ["B,x", "B,y"]),
+        ([], ["B,-1", "B,-2"]),
+        ([], ["B,x", "C,x"]),
+        ([], ["B,x B,x"]),
+        ([], [b"sku,n,name\nB,-1,bolt\n", b"sku,n,name\nB,-1,nut\n"]),
+        ([PUT, ("PUT", "POST")], ["B,x", "B,x"]),
+        ([PUT, ("PUT", "PATCH")], ["B,x", "B,x"]),
+        ([('["db"]', '["db", "shop"]'), ("PUT", "POST")], ["B,x", "B,x"]),
+    ],
+    ids=["other value", "other refused value", "other key", "one list", "unsent field", "POST", "PATCH", "also POST"],
+)
+async def test_rows_that_may_be_two_bookings_both_stay_held(tmp_path, changes, lists):
+    async with open_shop(tmp_path, *changes) as shop:
+        for rows in lists:
+            await shop.harness.send("r", rows if isinstance(rows, bytes) else "\n".join(["sku,n", *rows.split(), ""]))
+            await shop.is_red()
+        assert await shop.count_held() == 2
+
+
+async def test_a_message_that_conflicts_with_another_is_left_to_a_person(tmp_path):
+    async with open_shop(tmp_path, ('"rows"', '"rows", once = "{body.id}"')) as shop:
+        for number, row in enumerate(["1,B,1", "1,B,2", "2,B,3"]):
+            await shop.load(f"id,sku,n\n{row}\n".encode(), f"{number}.csv")
+        assert await shop.count_held() == 1
+
+
+@pytest.mark.parametrize("wrong", ["x", "-1"])
+async def test_the_correction_of_a_superseded_row_takes_its_once_key_and_keeps_its_age(tmp_path, wrong):
+    async with open_shop(tmp_path, ('"rows"', '"rows", once = "{body.id}"')) as shop:
+        assert not await shop.load(f"id,sku,n\n1,B,{wrong}\n2,B,2\n".encode())
+        await shop.load(b"id,sku,n\n1,B,1\n2,B,2\n", "b.csv")
+        assert (await shop.only_item())["reason"].startswith("outdated: ")
+
+
+async def test_the_row_that_stays_is_released_after_the_other_values_before_it(tmp_path):
+    async with open_shop(tmp_path, ('"prices"', '"counts"')) as shop:
+        with closing(sqlite3.connect(tmp_path / "shop.db")) as db:
+            refuse_all = REFUSE_ONE.replace("= 1", "> 0")
+            db.executescript(f"CREATE TABLE counts (sku TEXT PRIMARY KEY, n INTEGER); {refuse_all}")
+            for n in (1, 2, 1):
+                await shop.load(f"B,{n}")
+            db.executescript("DROP TRIGGER refuse")
+            assert (await release_held(shop.control, {"kind": "dead", "all": True}))["released"] == 2
+            await shop.harness.settled()
+            assert db.execute("SELECT * FROM counts").fetchall() == [("B", 1)]
+
+
+@pytest.mark.parametrize("wrong", ["x", "-1"])
+async def test_an_edited_item_is_not_ended_by_a_repeat(tmp_path, wrong):
+    async with open_shop(tmp_path) as shop:
+        await shop.load(f"B,{wrong}")
+        await shop.keep_held()
+        await shop.load(f"B,{wrong}", "b.csv")
+        assert await shop.count_held() == 2
 
 
 @pytest.mark.soak(ci_step=3)
@@ -213,11 +312,12 @@ async def test_an_unreadable_file_is_outdated_by_the_file_that_replaces_its_resu
 async def test_an_outdated_item_stays_in_its_group_but_is_no_cause_of_an_alert(tmp_path, encrypt):
     async with open_shop(tmp_path, encrypt=encrypt) as shop:
         await shop.load("B,x")
+        await shop.keep_held()
         [before] = (await shop.held())["groups"]
         assert not await shop.load("B,2")
-        assert await shop.control.query(read_causes, Mask(())) == []
+        assert await shop.control.query(read_causes, shop.control.config) == []
         assert await shop.load("C,x")
-        assert [cause["count"] for cause in await shop.control.query(read_causes, Mask(()))] == [1]
+        assert [cause["count"] for cause in await shop.control.query(read_causes, shop.control.config)] == [1]
         for span in ({}, {"since": "2000-01-01T00:00:00Z"}):
             held = await shop.held(group=before["group"], **span)
             assert [(group["count"], group["outdated"]) for group in held["groups"]] == [(2, 1)]
@@ -227,6 +327,7 @@ async def test_an_outdated_item_stays_in_its_group_but_is_no_cause_of_an_alert(t
 async def test_an_edit_is_judged_anew_and_a_release_must_insist(tmp_path):
     async with open_shop(tmp_path) as shop:
         await shop.load("B,-1")
+        await shop.keep_held()
         await shop.load("B,2")
         [item] = (await shop.held())["deliveries"]
         for body, is_red in [(b'{"sku": "Z", "n": 1}', True), (b'{"sku": "B", "n": 1}', False)]:
@@ -242,7 +343,7 @@ async def test_a_new_watch_finds_earlier_corrections_and_then_reads_no_rows(tmp_
         await shop.load("B,x C,x")
         shop.watch = OutdatedWatch(shop.harness.bus)
         await shop.load("B,2")
-        assert [item["outdated"] for item in (await shop.held())["messages"]] == [True, False]
+        assert await shop.count_held() == 1
         await shop.watch.check()
         assert await shop.watch.check() == 0
 
@@ -251,6 +352,7 @@ async def test_the_pages_call_an_item_outdated(tmp_path):
     async with open_page_bus(tmp_path, CONFIG.replace("[bus]\n", "").replace(*PUT)) as bus:
         shop = Shop(bus.harness)
         await shop.load("B,x")
+        await shop.keep_held()
         await shop.load("B,2")
         [item] = (await shop.held())["messages"]
         for address in ("/", "/ui/held/quarantine", f"/ui/held/quarantine/item/{item['id']}", "/ui/routes/r"):
@@ -334,6 +436,7 @@ async def test_a_release_must_insist_also_after_the_newer_delivery_was_pruned(tm
     async with open_shop(tmp_path, brief, ("'int(body.n)'", "'int(body.n) + 0 % (int(body.n) - 7)'")) as shop:
         bus = shop.harness.bus
         await shop.load(f"B,{wrong}")
+        await shop.keep_held()
         assert not await shop.load("B,2")
         for _ in range(4):
             await shop.harness.advance(3700)
@@ -350,6 +453,7 @@ async def test_a_release_must_insist_also_after_the_newer_delivery_was_pruned(tm
 async def test_the_metrics_count_outdated_items(tmp_path):
     async with open_shop(tmp_path) as shop:
         await shop.load("A,x B,x C,-1")
+        await shop.keep_held()
         await shop.load("B,2 C,2")
         gauges = alarm_gauges(await read_status(shop.control, {}), await read_details(shop.control))
         found = {(it.name, *it.labels.values()): it.value for gauge in gauges for it in gauge.samples if it.value}
@@ -363,6 +467,7 @@ async def test_the_metrics_count_outdated_items(tmp_path):
 async def test_an_outdated_item_that_fails_again_is_not_called_released_and_is_no_problem(tmp_path, changes):
     async with open_shop(tmp_path, *changes) as shop:
         await shop.load("A,1 B,x")
+        await shop.keep_held()
         assert not await shop.load("A,2 B,2")
         response = await release_held(shop.control, {"kind": "quarantine", "all": True})
         assert (response["released"], len(response["held_again"]), response.get("outdated")) == (0, 1, None)

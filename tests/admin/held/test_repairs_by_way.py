@@ -16,7 +16,6 @@ from esb import Reply
 from esb.admin.changes.waiting_update import update_waiting
 from esb.admin.control_bus import create_control_bus
 from esb.admin.held.dead_letter_commands import release_held, waive_rule
-from esb.admin.held.outdated_watch import OutdatedWatch
 from esb.admin.operation.topics import replay_subscription
 from esb.config.route_graph import Edge
 from esb.config.ways import Link
@@ -246,7 +245,6 @@ async def test_a_release_sends_only_the_row_that_equals_the_newest_value(way):
         await job.send("1,A,X,1", "2,B,X,1")
         await job.send("3,A,B,2", "4,B,B,1")
         await job.correct_codes()
-        await OutdatedWatch(job.harness.bus).check()
         response = await job.release("quarantine")
         assert (job.prices(), len(job.erp.bodies)) == ({"A": 2, "B": 1}, 3)
         if way == "request":

@@ -5,6 +5,7 @@ import sqlite3
 from contextlib import asynccontextmanager, closing
 
 import pytest
+from support import held_items
 from support.encryption import NEW_KEY, OLD_KEY, encrypting
 from support.subject_bus import call
 from support.waiting import until
@@ -69,6 +70,8 @@ class Shop:
         await self.harness.settled()
 
     async def watch(self):
+        """Marks the outdated dead letters. They are edited first, so that they stay held."""
+        await held_items.edit_unchanged(self.store, "dead")
         await OutdatedWatch(self.harness.bus).check()
 
     async def prune(self):
@@ -326,7 +329,7 @@ async def test_of_a_large_body_the_watch_adds_only_the_keys_of_held_items(tmp_pa
         await shop.send(OLD, "400")
         await shop.send([OLD, OTHER])
         await watch.check()
-        assert (await shop.count("newest_value"), await shop.count("held WHERE is_outdated")) == (1, 1)
+        assert (await shop.count("newest_value"), await shop.count("held")) == (1, 0)
 
 
 async def test_a_value_that_is_pruned_on_a_full_disk_keeps_a_release_held(tmp_path, monkeypatch):

@@ -40,7 +40,7 @@ async def test_a_key_has_its_failures_and_repairs_of_all_routes_in_one_list(tmp_
         await plant.harness.settled()
         page = await plant.get(ADDRESS)
         assert "/ui/timeline?q=4711" in await plant.get("/ui/messages?q=4711")
-    order = ["Received", "Attempt 1 failed", "Released by otto", "Delivered"]
+    order = ["Received", "Attempt 1 failed", "Held", "Released by otto", "Delivered"]
     assert titles(page) == [*order, "Received", "Delivered", "Replayed by paula", "Delivered"]
     assert "the plant exists now" in page
 

@@ -73,6 +73,8 @@ MAYBE_SENT_NOTE = "may have been sent"
 HAS_RECIPIENTS = f"""(EXISTS (SELECT 1 FROM delivery d WHERE d.message = m.id AND d.{IS_TO_RECIPIENT})
 OR EXISTS (SELECT 1 FROM message h WHERE h.parent = m.id AND h.made IN ('route', 'event')))"""
 """At least one recipient has the message or will get it: sending it anew would send it twice."""
+WAS_REPLACED = "cause IN ('overwritten', 'repeated')"
+"""A later message has ended the hold of this message or delivery. Its sender may still return or correct the row."""
 AWAITS_PARTS = """(m.state = 'gathered' AND EXISTS (SELECT 1 FROM item WHERE round = m.id)
 AND EXISTS (SELECT 1 FROM message w WHERE w.id = m.parent AND w.state = 'split')
 AND EXISTS (SELECT 1 FROM state s WHERE s.route = m.route AND s.round = m.id AND s.version = 0))"""

@@ -37,6 +37,13 @@ def count_parts(db: sqlite3.Connection, uid: str) -> PartCounts:
     return PartCounts(parts, awaited, dropped=dropped + duplicates, passed=passed + delivered)
 
 
+def is_awaited(db: sqlite3.Connection, row: int) -> bool:
+    """Whether an aggregation group waits for the failed part in this row."""
+    query = "SELECT 1 FROM state WHERE route = ? AND key = ? AND version = 0"
+    splits = db.execute(_SPLIT_OF, (row,)).fetchall()
+    return any(db.execute(query, (route, index_of(db, uid))).fetchone() for route, uid in splits)
+
+
 def wake_group(transaction: Transaction, row: int) -> None:
     """Wakes the aggregation group that waits for the failed part in this row, if there is one."""
     for route, uid in transaction.db.execute(_SPLIT_OF, (row,)).fetchall():

@@ -19,7 +19,7 @@ from esb.engine.store.encryption.statements import opened
 from esb.engine.store.outbox.facts import IS_TO_RECIPIENT, is_request
 from esb.engine.store.outbox.idempotency.ledger import IS_KEY
 from esb.engine.store.outbox.outdated_marks import set_mark, was_overwritten
-from esb.engine.store.outbox.rows import HAS_RECIPIENTS, pack, part_line, unpack_values
+from esb.engine.store.outbox.rows import HAS_RECIPIENTS, WAS_REPLACED, pack, part_line, unpack_values
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import StoredDelivery, file_name
 from esb.engine.store.sqlite.selects import select_value
@@ -58,8 +58,8 @@ _CLEAN = "clean"
 Cell = tuple[bytes, bytes]
 """The digests of the meaning and of the format of a cell."""
 
-REASON: Final = f"""coalesce((SELECT error FROM delivery WHERE message = m.id AND {IS_TO_RECIPIENT} AND state = 'dead'),
-m.reason)"""
+REASON: Final = f"""coalesce((SELECT error FROM delivery WHERE message = m.id AND {IS_TO_RECIPIENT}
+AND (state = 'dead' OR {WAS_REPLACED})), m.reason)"""
 """Why a step or a target has refused the part `m`."""
 _REASON_AND_TRACE = f"SELECT {REASON}, m.trace FROM message m WHERE m.id = ?"
 _TRACE = "SELECT trace FROM message WHERE id = ?"
@@ -92,8 +92,9 @@ _ADD_PIECE = """INSERT OR IGNORE INTO ledger (scope, key, message, state, answer
 VALUES (?, ?, ?, 'piece', ?, ?)"""
 _HANDLED = """SELECT id FROM message WHERE id IN (SELECT value FROM json_each(?))
 AND state NOT IN ('quarantined', 'unmatched', 'dropped', 'dead', 'superseded')"""
-_WAITING = """SELECT 1 FROM message WHERE id IN (SELECT value FROM json_each(?))
-AND state IN ('open', 'quarantined', 'unmatched', 'dead') LIMIT 1"""
+_WAITING = f"""SELECT 1 FROM message m WHERE id IN (SELECT value FROM json_each(?))
+AND (state IN ('open', 'quarantined', 'unmatched', 'dead') OR {WAS_REPLACED}
+OR EXISTS (SELECT 1 FROM delivery WHERE message = m.id AND {WAS_REPLACED})) LIMIT 1"""
 _FILE_OF_PART = f"""SELECT part.part, m.id, m.uid, m.route, {inherited.SOURCE} FROM message part
 JOIN message m ON m.id = part.parent WHERE part.id = ? AND m.made = 'source'"""
 _IS_SHARED = f"""SELECT 1 FROM delivery WHERE message = ?1 AND id <> ?2 AND {IS_TO_RECIPIENT} AND state <> 'superseded'

@@ -9,7 +9,15 @@ from msgspec.structs import replace
 
 from esb.engine.store.outbox.accounting import IS_PROBE
 from esb.engine.store.outbox.facts import IS_NOT_IN_TURN, PLAN_AGAIN, Stage, StageKind, is_at_step, may_have_asked
-from esb.engine.store.outbox.rows import HAS_RECIPIENTS, Row, marking_damage, part_line, unpack_texts, unpack_values
+from esb.engine.store.outbox.rows import (
+    HAS_RECIPIENTS,
+    WAS_REPLACED,
+    Row,
+    marking_damage,
+    part_line,
+    unpack_texts,
+    unpack_values,
+)
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.body_file import BodyFile
 from esb.engine.store.sqlite.selects import Columns
@@ -41,8 +49,10 @@ _STAGED = f"{_ACTIVE} WHERE {_IS_ACTIVE} AND m.stage GLOB ? AND m.id > ? ORDER B
 _BY_ROWS = f"{_PLANNED} WHERE m.id IN (SELECT value FROM json_each(?)) ORDER BY m.id DESC"
 _NEWEST = f"""SELECT id, route, accepted_at FROM message WHERE made = 'source'
 AND NOT ({IS_PROBE}) AND id > ? ORDER BY id DESC LIMIT ?"""
-_IS_REJECTED = f"""m.parent = ?1 AND m.made = 'part' AND ((m.state = 'quarantined' AND NOT {HAS_RECIPIENTS})
-OR (m.state = 'dead' AND m.id IN (SELECT value FROM json_each(?2))))"""
+_IS_REJECTED = f"""m.parent = ?1 AND m.made = 'part'
+AND (((m.state = 'quarantined' OR m.{WAS_REPLACED}) AND NOT {HAS_RECIPIENTS})
+OR ((m.state = 'dead' OR EXISTS (SELECT 1 FROM delivery WHERE message = m.id AND {WAS_REPLACED}))
+AND m.id IN (SELECT value FROM json_each(?2))))"""
 _REJECTED = f"""SELECT m.id, m.trace, {body_table.content()}, b.sha256, {faulty_files.REASON} FROM message m
 LEFT JOIN body b ON b.id = m.body WHERE {_IS_REJECTED} ORDER BY m.part"""
 _COUNT_REJECTED = f"SELECT count(*) FROM message m WHERE {_IS_REJECTED}"
