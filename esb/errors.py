@@ -20,10 +20,11 @@ _INNER_QUOTE: Final = re.compile(r"""["]|(?<!\w)'|'(?!\w)""")
 
 def with_hint(message: str, hint: str) -> str:
     """Joins a fault and the advice for it: `no target named "epr". Hint: did you mean "erp"?`"""
-    return f"{_as_sentence(message)} Hint: {hint}" if hint else message
+    return f"{as_sentence(message)} Hint: {hint}" if hint else message
 
 
-def _as_sentence(text: str) -> str:
+def as_sentence(text: str) -> str:
+    """Ends a text with a full stop, unless it has its mark."""
     return text if text.endswith((".", "?", "!")) else f"{text}."
 
 
@@ -68,7 +69,7 @@ class Problem(Struct, frozen=True):
         where = ":".join(str(part) for part in (self.file, self.line, self.column) if part is not None) or self.place
         text = f"{self.code} {self.message}"
         if self.is_blocking and self.severity == "error":
-            text = f"{_as_sentence(text)} This blocks the start"
+            text = f"{as_sentence(text)} This blocks the start"
         text = with_hint(text, self.hint)
         return f"{where} {text}" if where else text
 
@@ -243,6 +244,10 @@ class ExpressionError(MessageError):
     """Where a list was read as one item: a text in place of `text` that takes all items."""
     quotes: Sequence[tuple[str, str, str]] = ()
     """For values that the message quotes: the part of the expression that gave it, the value, and its spelling."""
+    operands: Sequence[str] = ()
+    """For a value that cannot be read: the fields that it may be from."""
+    defaults: Sequence[tuple[str, str]] = ()
+    """For lacking fields: each line that supplies one, with the expression into which it belongs."""
 
     def __init__(
         self, message: str, *, code: str | None = None, text: str = "", offset: int = 0, place: str = ""

@@ -11,9 +11,10 @@ import click
 
 from esb.cli.client import call_api
 from esb.cli.options import config_option, headers_option, json_option, parse_headers
-from esb.cli.output import print_response, print_with_next, require_known
+from esb.cli.output import CommandError, print_response, print_with_next, require_known
 from esb.cli.repair.export_edit import body_text
 from esb.cli.terminal import print_line, print_lines, print_text
+from esb.errors import EsbError, as_sentence
 from esb.redaction import printable
 lazy from esb.admin.messages.inject import Injected, inject_message
 lazy from esb.admin.request_types import InjectRequest
@@ -23,11 +24,13 @@ lazy from esb.cli.config_files import load_config
 lazy from esb.config.model import Config
 lazy from esb.config.specs.checks import TestSpec
 lazy from esb.engine.store.outbox.facts import is_request
-lazy from esb.testing.config_tests import dry_run_message
+lazy from esb.testing.config_tests import MessageOutcome, dry_run_message
 
 START_TIMEOUT_S = 15.0
 """How long to wait for a bus that is starting: `esb run &` and `esb send` may be typed in one line."""
 
+_REFUSAL_CODES = ("M", "W481")
+"""The beginnings of the codes with which a route refuses a message for its content."""
 STATE_NAMES = frozendict({"unmatched": "parked"})
 """The displayed names of message states, where they differ from the stored ones."""
 NO_RESPONSES = (
@@ -45,7 +48,7 @@ class DryDelivery(TypedDict):
 
 
 class DryHeld(TypedDict):
-    """A message or part that would be held, in the output of `esb send --dry`."""
+    """A message, part or delivery that would be held, in the output of `esb send --dry`."""
 
     part: int | None
     state: str
@@ -75,7 +78,7 @@ def send(route: str, body: Any, headers: tuple[str, ...], dry: bool, file: Path 
     """Send a file to a route of the running bus. Write - to read standard input. To see the result without a running
     bus and without sending anything, add --dry.
 
-    The exit code is 1 if the message or a part of it is refused, quarantined or dead."""
+    The exit code is 1 if the message or a part of it is refused or held."""
     if dry:
         tried = _dry_run(file, route, body, parse_headers(headers))
         print_response(tried, as_json, _print_dry_run)
@@ -88,7 +91,12 @@ def send(route: str, body: Any, headers: tuple[str, ...], dry: bool, file: Path 
         name=click.format_filename(body.name, shorten=True),
         actor="",
     )
-    response = call_api(file, inject_message, request, local=False, start_timeout=START_TIMEOUT_S)
+    try:
+        response = call_api(file, inject_message, request, local=False, start_timeout=START_TIMEOUT_S)
+    except CommandError as error:
+        if isinstance(error.__cause__, EsbError) and error.__cause__.code.startswith(_REFUSAL_CODES):
+            raise CommandError(f"{as_sentence(error.message)} The message was not stored", 1) from error
+        raise
     print_with_next(response, as_json, _print_accepted)
 
 
@@ -123,9 +131,17 @@ def _dry_run(file: Path | None, route: str, body: BinaryIO, headers: dict[str, s
             for name, items in outcome.received.items()
             for got in items
         ],
-        "held": [{"part": item.part, "state": item.state, "reason": item.reason} for item in outcome.held],
+        "held": _list_held(outcome),
         "differences": [*outcome.notices, NO_RESPONSES] if has_called else list(outcome.notices),
     }
+
+
+def _list_held(outcome: MessageOutcome) -> list[DryHeld]:
+    unsent = [item for item in outcome.deliveries if item.state in ("dead", "parked") and not is_request(item.nr)]
+    return [
+        *(DryHeld(part=item.part, state=item.state, reason=item.reason) for item in outcome.held),
+        *(DryHeld(part=None, state=item.state, reason=f"{item.target}: {item.reason}") for item in unsent),
+    ]
 
 
 def _print_dry_run(response: DryRun) -> None:

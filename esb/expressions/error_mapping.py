@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from esb.errors import ExpressionError, MessageError, MissingField, Problem, counted, with_hint
 from esb.expressions.checks.suggestions import did_you_mean, is_money
+from esb.expressions.field_hints import operand_fields, with_fields
 from esb.expressions.generation.path_codegen import field_chain
 from esb.expressions.library.functions import Function
 from esb.expressions.no_value import NoValue, RequiredValue
@@ -181,8 +182,8 @@ class ErrorMapper:
             return RequiredValue(self._source(node.arguments[0]), self._text, node.arguments[0].start)
         if isinstance(error, TypeMismatch):
             return self._mismatch_error(error, node)
-        if isinstance(error, UnreadableValue) and node is not None:
-            error.comes_from(self._text[node.start : node.end])
+        if isinstance(error, ExpressionError) and not isinstance(error, MissingField) and node is not None:
+            self._name_fields(error, node)
         if isinstance(error, NotBool) and node is not None:
             message = f"{self._source(node)} is {describe_value(error.value)}, where true or false is wanted"
             return self._error(message, node.start, "M253", self._source(node))
@@ -201,6 +202,20 @@ class ErrorMapper:
         unexpected = self._error(f"{name}{type(error).__name__}: {str(error)[:200]}", offset)
         unexpected.__cause__ = error  # a bug in a function: its author needs the traceback
         return unexpected
+
+    def _name_fields(self, error: ExpressionError, node: Any) -> None:
+        """Puts the fields of the failed part into the hint of an error. A quoted value stays as it is."""
+        fields = operand_fields(node, self._text)
+        message = str(error)
+        hint = message
+        if isinstance(error, UnreadableValue):
+            error.comes_from(self._text[node.start : node.end])
+            error.operands = fields
+            hint = error.reason
+        named = with_fields(hint, fields)
+        if named != hint and message.endswith(hint):
+            error.args = (message.removesuffix(hint) + named,)
+            error.errors = (Problem(error.code, str(error), place=error.place),)
 
     def _error(self, message: str, offset: int, code: str = "M250", place: str = "") -> ExpressionError:
         return ExpressionError(message, code=code, text=self._text, offset=offset, place=place)
@@ -254,8 +269,7 @@ class ErrorMapper:
     def _no_value_error(self, node: Any, argument: int) -> MissingField:
         part = _operands(node)[min(argument, len(_operands(node)) - 1)]
         holder = self._source(part)
-        message = f"{holder} has no value. Write default({holder}, ...) to supply one"
-        return MissingField(message, text=self._text, offset=part.start, place=holder)
+        return MissingField(f"{holder} has no value", text=self._text, offset=part.start, place=holder)
 
     def _no_fields_error(self, node: Select, owner: Any) -> ExpressionError:
         """The error for a value without fields. Null and an empty text (an empty XML element) lack the field."""

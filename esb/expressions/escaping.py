@@ -30,7 +30,7 @@ def require_value(value: Any, text: str, offset: int = 0) -> Any:
         value = element_text(value)
     if value is None:
         raise ExpressionError(
-            f"{{{text:.60}}} is null, and a template needs a value. Write default(x, ...) to supply one",
+            f"{{{text:.60}}} is null, and a template needs a value",
             code="M261",
             text=text,
             offset=offset,

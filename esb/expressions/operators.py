@@ -106,7 +106,7 @@ def checked_int(value: int) -> int:
     """Returns a whole number within 64 bit. Raises ExpressionError."""
     if INT_MIN <= value <= INT_MAX:
         return value
-    raise ExpressionError("the integer is over 64 bit. Write decimal(...), which has no such limit", code="M255")
+    raise ExpressionError("the integer is over 64 bit. Calculate with decimal(), which has no such limit", code="M255")
 
 
 def checked_uint(value: int) -> Uint:

@@ -110,7 +110,7 @@ def _distance(left: date, right: date, zone: tzinfo | None) -> timedelta:
 
 def _with_offset(value: date, zone: tzinfo | None) -> datetime:
     if zone is None and (not isinstance(value, datetime) or value.tzinfo is None):
-        raise ExpressionError("a date or a time without an offset needs timestamp(...) around it here", code="M254")
+        raise ExpressionError("a date or a time without an offset needs timestamp() around it here", code="M254")
     return moment_in(value, zone or UTC)
 
 

@@ -34,7 +34,7 @@ def parameter_text(value: Any, text: str, offset: int) -> str:
     if type(value) is Optional:
         value = value.value if value.has_value and value.value is not None else []
     elif isinstance(value, list) and not value:
-        reason = f"{{{text:.60}}} is an empty list. Write optional(x) to leave its parameter out"
+        reason = f"{{{text:.60}}} is an empty list. Write optional({text:.200}) to leave its parameter out"
         raise ExpressionError(reason, code="M261", text=text, offset=offset, place=text[:80])
     if not isinstance(value, list):
         return placeholder_text(value, "url", text, offset)

@@ -24,7 +24,7 @@ _GROUPED: Final = re.compile(r"[+-]?[1-9][0-9]{0,2}(?:,[0-9]{3})+\.[0-9]+-?")
 """Groups without a fraction can be a code, such as an account or an IP address."""
 _UNCLEAR: Final = re.compile(r"[+-]?[1-9][0-9]{0,2}[.,][0-9]{3}-?")
 _FRACTION: Final = re.compile(r"-?(?:0|[1-9][0-9]*+)\.[0-9]++").fullmatch
-_DECLARE: Final = 'give it the type "decimal" or "text" in types of the read, or write decimal(x) or string(x)'
+_DECLARE: Final = 'give the field of column {:.80} the type "decimal" or "text" in types of the read'
 _OTHER_MARKS: Final = str.maketrans(".,", ",.")
 _MAX_WHOLE_DIGITS: Final = 7
 """A longer whole number is mostly an identifier or a date, such as 20261231."""
@@ -84,9 +84,8 @@ class CopiedNumbers:
                     meaning = "a value that its sender calls a string is written as a number, such as 1.10"
                     note_guess(meaning, f"for column {name:.80}, {_REMEDY}")
             elif type(text) is SchemaText and name not in self._texts and self._mark != "." and _FRACTION(text):
-                note_guess(
-                    "a string of a schema that looks like an amount is written as a string", _DECLARE, is_notice=True
-                )
+                meaning = "a string of a schema that looks like an amount is written as a string"
+                note_guess(meaning, _DECLARE.format(name), is_notice=True)
         return changes
 
     def _number(self, value: str, name: str, source: str) -> Decimal | str | None:

@@ -140,8 +140,8 @@ def test_a_doubted_message_is_shown_with_the_value_in_doubt(shop: Shop) -> None:
 
 
 def test_only_a_missing_field_gets_the_advice_for_an_optional_one(shop: Shop) -> None:
-    assert 'default(x, "")' in shop.call("held", "show", shop.send("orders", "{}")).stderr
-    assert "default(" not in shop.call("held", "show", shop.send("orders", '{"total": "many"}')).stderr
+    assert "default(body.total, 0)" in shop.call("held", "show", shop.send("orders", "{}")).stdout
+    assert "default(" not in shop.call("held", "show", shop.send("orders", '{"total": "many"}')).output
 
 
 def test_a_dead_delivery_is_shown_with_all_that_is_known_of_it(shop: Shop) -> None:
@@ -391,3 +391,11 @@ def test_the_journey_of_a_message_says_what_is_known_and_nothing_empty(shop: Sho
     _, accepted, decision, *_ = shop.call("messages", "show", name).stdout.splitlines()
     assert accepted.endswith(", 12 bytes")
     assert decision.startswith("decision: body.total is greater than the maximum of 10")
+
+
+def test_a_refused_message_is_said_not_to_be_stored(shop: Shop, tmp_path: Path) -> None:
+    shop.send("keyed", '{"number": 4711}')
+    (tmp_path / "other.json").write_text('{"number": 4711, "other": true}')
+    refused = shop.call("send", "keyed", str(tmp_path / "other.json"))
+    assert refused.exit_code == 1
+    assert refused.stderr.strip().endswith("The message was not stored")

@@ -1,7 +1,7 @@
 """`esb send --dry` and `esb check` for a first route that calls a database."""
 
 import pytest
-from support.dry_runs import run_command
+from support.dry_runs import dry_run, run_command
 
 CONFIG = """esb = 2
 [defaults]
@@ -60,3 +60,22 @@ def test_a_dry_run_says_once_why_a_message_is_held_wherever_that_happens(tmp_pat
     code, output = run_command("send", "lines", str(tmp_path / "in"), "--dry", "-f", str(tmp_path / "routes.toml"))
     lines = [line for line in output.splitlines() if "quarantined" in line and reason in line]
     assert (code, len(lines)) == (1, 1), output
+
+
+ROUTE = '[route.a]\nfrom = { http = "POST /a" }\n'
+CASES = """cases = [{ when = 'body.n == 1', to = ["out"] }, { when = 'body.n == 2', dead = "old" }]"""
+
+
+@pytest.mark.parametrize(
+    ("steps", "body", "held"),
+    [
+        ("", b'{"n": 3}', [(None, "unmatched")]),
+        ("", b'{"n": 2}', [(None, "dead")]),
+        (', { split = "body" }, { write = "json" }', b'[{"n": 1}, {"n": 3}]', [(2, "unmatched")]),
+    ],
+)
+def test_a_message_or_part_that_reaches_no_target_is_held_and_ends_with_1(steps, body, held, tmp_path):
+    response = dry_run(tmp_path, f'{ROUTE}do = [{{ read = "json" }}{steps}]\n{CASES}', body)
+    assert [(item["part"], item["state"]) for item in response["held"]] == held
+    code, _ = run_command("send", "a", str(tmp_path / "input.csv"), "--dry", "-f", str(tmp_path / "routes.toml"))
+    assert code == 1

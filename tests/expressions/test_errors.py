@@ -22,12 +22,12 @@ from esb.errors import ExpressionError
         ("body.Order.count.size", "M254", 17, "body.Order.count is an integer: it has no field size"),
         ("raw.Order", "M254", 4, "raw is bytes: it has no field Order. Add a read step, which makes a tree of it"),
         ("int(body.Order.Country)", "M259", 0, '"DE" is not an integer'),
-        ("int(body.Order.Total)", "M259", 0, '"12000.50" is not an integer. Write decimal(...) to read it'),
-        ("int(body.Order.Empty)", "M251", 4, "body.Order.Empty has no value. Write default(body.Order.Empty, ...) to supply one"),
+        ("int(body.Order.Total)", "M259", 0, '"12000.50" is not an integer. Write decimal(body.Order.Total) to read it'),
+        ("int(body.Order.Empty)", "M251", 4, "body.Order.Empty has no value"),
         ("body.Order.Country.startsWith(body.Order.Lines)", "M254", 30, "body.Order.Lines is a map: startsWith() does not take it"),
         ("body.Order.Lines.contains('5')", "M254", 0, "body.Order.Lines is a map: contains() does not take it"),
         ("string(body.Order.Lines)", "M254", 7, "body.Order.Lines is a map: string() does not take it"),
-        ("body.Order.note + 1", "M251", 0, "body.Order.note has no value. Write default(body.Order.note, ...) to supply one"),
+        ("body.Order.note + 1", "M251", 0, "body.Order.note has no value"),
         ("body.Order.count && true", "M253", 0, "body.Order.count is an integer, where true or false is wanted"),
         ("body.Order.Country ? 1 : 2", "M253", 0, "body.Order.Country is a string, where true or false is wanted"),
         ("!body.Order.count", "M253", 1, "body.Order.count is an integer, where true or false is wanted"),
@@ -42,7 +42,7 @@ from esb.errors import ExpressionError
         ("body.Order.Lines.Line['x']", "M254", 22, "body.Order.Lines.Line is a list: it has no field x. Hint: write"
          " body.Order.Lines.Line[*]['x'] for all items, or body.Order.Lines.Line[0]['x'] for the first"),
         ("1 / (body.Order.count - 5)", "M257", 0, "division by zero"),
-        ("body.?Order.?zip.value()", "M258", 0, "value() of an optional that has none. Write orValue(x) to get x in that case"),
+        ("body.?Order.?zip.value()", "M258", 0, "value() of an optional that has none. Use orValue() with a value for that case"),
         ("body.Order.Country.matches(body.Order.Country + '(')", "M259", 0, '"DE(" is no regular expression (RE2): missing )'),
         ("'%d'.format([body.Order.Country])", "M254", 0, "format(): %d takes an integer, not a string"),
         ("'%s %s'.format([1])", "M258", 0, "format() has more % than values in its list"),
@@ -146,4 +146,4 @@ def test_what_is_shown_of_a_value_stays_on_one_line() -> None:
 
 @pytest.mark.parametrize("text", ["body.total * 2", "decimal(body.total)", "double(body.total)"])
 def test_a_number_with_a_comma_names_the_function_that_reads_it(text: str) -> None:
-    assert 'Write decimal(x, ",") for a decimal comma' in str(error(text, body={"total": "1.012,50"}))
+    assert 'Write decimal(body.total, ",") for a decimal comma' in str(error(text, body={"total": "1.012,50"}))

@@ -12,7 +12,6 @@ from esb.admin.held.actions import OVERWRITING_HOLDS, HeldAction, list_actions, 
 from esb.admin.store.dead_letter_queries import DeadLetterRecord
 from esb.engine.store.journeys import DeliveryRow, Journey
 from esb.engine.store.outbox.rows import HELD_STATES
-from esb.errors import MissingField
 from esb.message.part_names import Names
 
 _CLASS_OF_CODE = {
@@ -176,8 +175,6 @@ def _describe_action(action: HeldAction, item: HeldFacts) -> str:
 def _find_remedy(item: HeldFacts) -> str:
     if item.hold == "invalid" and item.has_asked and not item.has_written:
         return "remove the cause at the system that was asked, or fix the configuration"
-    if item.hold == "invalid" and item.code == MissingField.code:
-        return 'fix the configuration, with default(x, "") or optional(x) if the field may be missing'
     if item.hold == "failed" and item.error_class in _REMEDIES:
         return _REMEDIES[item.error_class]
     return _REMEDIES.get(item.hold, "fix the configuration")

@@ -101,7 +101,7 @@ def _list_failures(outcome: MessageOutcome) -> list[tuple[int | None, str]]:
     if outcome.journey is None:
         return [(None, f"refused: {outcome.reply_body.decode(errors='replace')}")]
     failures: list[tuple[int | None, str]] = []
-    for row in outcome.held:
+    for row in (row for row in outcome.held if row.state == "quarantined"):
         place = row.place and f"{row.place} is "
         failures.append((row.part, f"{place}{row.state}: {row.reason}"))
     dead = (row for row in outcome.deliveries if row.state == "dead")

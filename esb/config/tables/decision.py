@@ -53,12 +53,12 @@ def as_written(value: Any, limit: Bound, name: str) -> Sequence[Any]:
     texts with texts. Raises MessageError if their types or date forms differ.
     """
     if type_name(value) != type_name(limit.value):
-        hint = f". Write {name} = 'decimal(...)'" if isinstance(value, str) else ""
+        hint = f". Write {name} = 'decimal(x)'" if isinstance(value, str) else ""
         text = f"{name} is compared with {limit}, but its value is {type_name(value)}{hint}"
         raise MessageError(text, code="M353", place=name)
     if isinstance(value, str) and _LOCAL_DATE.fullmatch(value) and _ISO_DATE.fullmatch(limit.value):
         text = f"{name} is compared with {limit}, but its value is not written as year-month-day"
-        raise MessageError(f"{text}. Write {name} = 'date(...)'", code="M353", place=name)
+        raise MessageError(f"{text}. Write {name} = 'date(x, \"%d.%m.%Y\")'", code="M353", place=name)
     return value, limit.value
 
 
@@ -269,6 +269,8 @@ class Decision(Struct, frozen=True):
     number_cells: NumberCells = ()
     header: tuple[str, ...] = ()
     """The columns of a result as the file spells them, once `with_columns` has changed one."""
+    file: str = "the table"
+    """Its name in hints."""
 
     @property
     def columns(self) -> tuple[str, ...]:

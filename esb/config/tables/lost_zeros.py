@@ -24,6 +24,8 @@ class NumberKeys(Struct, frozen=True):
 
     on: str
     keys: frozenset[str]
+    file: str
+    """The name of the table in hints."""
 
 
 def strip_zeros(value: Any, numbers: Collection[str]) -> str | None:

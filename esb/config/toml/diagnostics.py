@@ -208,6 +208,11 @@ class SourceMap:
         found = self.location(place)
         return found is None or found.file.positions.is_inline(found.path)
 
+    def is_in_double_quotes(self, place: Place) -> bool:
+        """Whether the value at a place is a string that a double quote would end."""
+        found = self.location(place)
+        return found is not None and found.file.positions.is_in_double_quotes(found.path)
+
     def locate(self, place: Place, problem: Problem, offset: int | None = None, *, key: bool = False) -> Problem:
         """The problem with its file, line and column. `offset` counts characters within a text value; `key` points to
         the key instead of the value. Logins are removed from URLs in the message."""

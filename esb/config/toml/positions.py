@@ -64,6 +64,11 @@ class Positions:
         """Whether the table at this path is written in braces, not as a header or with dotted keys."""
         return path not in self._offsets or self._text[self._offsets[path].value] == "{"
 
+    def is_in_double_quotes(self, path: KeyPath) -> bool:
+        """Whether the value at this path is a string that a double quote would end."""
+        start = self._text[self._offsets[path].value : self._offsets[path].value + 3] if path in self._offsets else ""
+        return start.startswith('"') and start != '"""'
+
     def position(self, path: KeyPath, *, key: bool = False) -> tuple[int, int] | None:
         """Line and column of a value, or of its key. A path that does not exist gives the nearest enclosing value."""
         for length in range(len(path), 0, -1):

@@ -8,6 +8,7 @@ from typing import Any
 from esb.config.specs.routes import RouteSpec
 from esb.errors import MissingField
 from esb.expressions import ExpressionProgram
+from esb.expressions.default_lines import find_defaults, join_lines
 from esb.expressions.empty_values import EmptyInOrder, leaves_undecided
 from esb.expressions.missing_fields import refuse_misspelt
 from esb.message.guesses import note_guess, without_guesses
@@ -24,12 +25,14 @@ def evaluate_condition(
     `missing`. With `allows_absent`, an absent name counts only beside a similar one.
     """
     if route.missing is not None:
+        strict = program.for_step(allows_absent=allows_absent)
         try:
-            return program.for_step(allows_absent=allows_absent).truth(scope)
+            return strict.truth(scope)
         except MissingField as error:
             refuse_misspelt(error)
             if leaves_undecided(error, scope, allows_absent):
-                _hold(error, program, route, is_filter=not allows_absent)
+                lines = [item.line for item in find_defaults(strict, scope, "condition")]
+                _hold(error, program, route, lines, is_filter=not allows_absent)
     return program.truth(scope)
 
 
@@ -39,11 +42,14 @@ def check_empty_column(program: ExpressionProgram, scope: MessageScope, route: R
         without_guesses(program.evaluate, scope)
     except MissingField as error:
         if route.missing is not None and leaves_undecided(error, scope, allows_absent=True):
-            _hold(error, program, route, is_filter=False)
+            lines = [item.line for item in find_defaults(program, scope, "value")]
+            _hold(error, program, route, lines, is_filter=False)
 
 
-def _hold(error: MissingField, program: ExpressionProgram, route: RouteSpec, *, is_filter: bool) -> None:
-    """Notes a doubt because a field without a value has decided a condition.
+def _hold(
+    error: MissingField, program: ExpressionProgram, route: RouteSpec, lines: list[str], *, is_filter: bool
+) -> None:
+    """Notes a doubt because a field without a value has decided a condition. `lines` supply the lacking values.
 
     Raises MissingField if the route has its own outcome for it. An outcome that drops is only for a filter, because the
     other conditions do not choose which messages go on.
@@ -53,9 +59,10 @@ def _hold(error: MissingField, program: ExpressionProgram, route: RouteSpec, *, 
         lack = MissingField(f"a condition needs {error.place}, which has no value", place=error.place)
         lack.outcome = route.missing
         raise lack from error
+    guard = f"has({error.place}) && before the comparison"
     if isinstance(error, EmptyInOrder):
         meaning = f"{error.place} is empty, which makes < and > false, but 0 would give another result"
-        remedy = f"write default({error.place}, 0) if it means 0, or else has({error.place}) && before the comparison"
+        remedy = f"write {join_lines(lines)} if it means 0, or else {guard}" if lines else f"write {guard}"
         note_guess(meaning, remedy, program.text, is_notice=True)
         return
     similar = find_new_spelling(getattr(error, "owner", None), str(getattr(error, "field", "")))
@@ -63,6 +70,6 @@ def _hold(error: MissingField, program: ExpressionProgram, route: RouteSpec, *, 
     meaning = f"{error.place} is missing, and that decides a condition"
     remedy = (
         f"if the sender has renamed it{new_name}, correct the name. "
-        'If it is optional, write has(x) or default(x, ...), or missing = "false" in the route'
+        f"If it is optional, write {join_lines(lines or [guard])}"
     )
     note_guess(meaning, remedy, program.text, is_notice=True)

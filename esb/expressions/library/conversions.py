@@ -41,7 +41,7 @@ def to_int(value: Any) -> int:
             return int(value)
         if _INTEGER.fullmatch(value) is None:
             raise UnreadableValue(
-                value, f"is not an integer{'. Write decimal(...) to read it' if _DECIMAL.fullmatch(value) else ''}"
+                value, f"is not an integer{'. Write decimal(x) to read it' if _DECIMAL.fullmatch(value) else ''}"
             )
         return checked_int(int(value))
     if kind is int:

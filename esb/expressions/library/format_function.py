@@ -122,7 +122,7 @@ def _format_clause(scope: Any, clause: _Clause, remaining: Iterator[Any], by_val
     elif verb == "s":
         text = "" if by_value and not isinstance(value, str) and _is_empty(value) else to_display_text(value)
     elif by_value and verb in "dfe" and _is_empty(value):
-        raise MissingField(f"format(): %{verb} got a field without a value. Write default(x, 0) to supply one")
+        raise MissingField(f"format(): %{verb} got a field without a value")
     else:
         text = _format_value(verb, _as_number(scope, value, verb, by_value), clause.precision, by_value)
     return (

@@ -75,7 +75,7 @@ def _extreme(scope: Any, meter: Meter, values: Sequence[Any], function: str) -> 
         by_text = choose(numbers)
         by_number = choose(numbers, key=numbers.__getitem__)
         if numbers[by_text] != numbers[by_number]:
-            raise _two_orders(function, f"list.map(x, decimal(x)).{function}()")
+            raise _two_orders(function)
     return items[choose(range(len(keys)), key=keys.__getitem__)]
 
 
@@ -97,7 +97,7 @@ def _sorted(scope: Any, values: Sequence[Any], items: Sequence[Any], function: s
     if keys and isinstance(keys[0], str) and not as_texts:
         numbers = numbers_in(set(keys), mark_of_scope(scope))
         if any(numbers[one] > numbers[other] for one, other in pairwise(sorted(numbers))):
-            raise _two_orders(function, "list.sortBy(x, decimal(...))")
+            raise _two_orders(function)
     return [items[place] for place in sorted(range(len(keys)), key=keys.__getitem__)]
 
 
@@ -112,9 +112,12 @@ def comparable(values: list[Any], function: str) -> list[Any]:
     raise ExpressionError(f"{function}() compares only numbers, only strings or only times, not {found}", code="M254")
 
 
-def _two_orders(function: str, as_numbers: str) -> ExpressionError:
+def _two_orders(function: str) -> ExpressionError:
     message = f'{function}() got strings that sort differently as numbers, such as "10" and "9"'
-    return ExpressionError(f"{message}. Write {as_numbers}, or list.sortBy(x, string(...)) for strings", code="M770")
+    lines = f"list.map(x, decimal(x)).{function}(), or list.sortBy(x, string(x))"
+    if function == "sortBy":
+        lines = "decimal(x) as the key, or string(x)"
+    return ExpressionError(f"{message}. Write {lines} for strings", code="M770")
 
 
 def refuse_colliding(entries: Mapping[Any, Any], key: Any) -> None:

@@ -38,7 +38,7 @@ def sent_spellings(value: Any, keys: Container[Any]) -> list[Any]:
     return [spelling for spelling in spellings if spelling in keys]
 
 
-def choose_key[K](own: K, others: list[K], rows: Mapping[K, Any], typed_from: TypedFrom) -> K:
+def choose_key[K](own: K, others: list[K], rows: Mapping[K, Any], typed_from: TypedFrom, field: str = "x") -> K:
     """Chooses the key of a lookup table for a typed value that fits several spellings, such as `100` and `0100`.
 
     It takes the key of `rows` that the sender has probably written: the value's `own` key, or one of the `others`.
@@ -48,7 +48,7 @@ def choose_key[K](own: K, others: list[K], rows: Mapping[K, Any], typed_from: Ty
         return own
     if not typed_from:
         meaning = "a number, a boolean or a date does not find the key with another spelling, such as 0100 for 100"
-        note_guess(meaning, "write string(x), with padLeft() for the zeros", is_notice=True)
+        note_guess(meaning, _advise_spelling(own, others[0], field), is_notice=True)
         return own
     if twins := [key for key in (own, *others) if key in rows and rows[key] != rows[others[0]]]:
         one, other = (", ".join(key) if isinstance(key, tuple) else key for key in (twins[0], others[0]))
@@ -58,7 +58,16 @@ def choose_key[K](own: K, others: list[K], rows: Mapping[K, Any], typed_from: Ty
     return own if own in rows else others[0]
 
 
-def sent_key(value: Any, rows: Mapping[Any, Any], typed_from: TypedFrom) -> Any:
+def _advise_spelling(own: Any, other: Any, field: str) -> str:
+    """Says how a value gets the spelling of the `other` key. A key may be a tuple of columns."""
+    pairs = zip(own, other, strict=True) if isinstance(other, tuple) else [(own, other)]
+    spelling = next((str(cell) for part, cell in pairs if part != cell), "")
+    if spelling.isdigit() and spelling.startswith("0") and len(spelling) > 1:
+        return f'write padLeft(string({field}), {len(spelling)}, "0") if it has lost its zeros, or else string({field})'
+    return f"write string({field}), or give it the spelling of the key"
+
+
+def sent_key(value: Any, rows: Mapping[Any, Any], typed_from: TypedFrom, field: str = "x") -> Any:
     """Returns the key of a table that the sender has written before the read converted it, such as `0100` for the
     number 100.
 
@@ -71,7 +80,7 @@ def sent_key(value: Any, rows: Mapping[Any, Any], typed_from: TypedFrom) -> Any:
     if not others or (is_truth and any(key is value for key in rows)):
         return value
     own = value if not is_truth and value in rows else key_of(value)
-    return value if (key := choose_key(own, others, rows, typed_from)) is own else key
+    return value if (key := choose_key(own, others, rows, typed_from, field)) is own else key
 
 
 def may_be_other_code(value: Any, key: Any) -> bool:

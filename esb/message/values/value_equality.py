@@ -56,7 +56,7 @@ def are_equal(left: Any, right: Any, zone: tzinfo = UTC) -> bool:
         return _are_equal_truths(left, right) if _is_boolean(left) else _are_equal_truths(right, left)
     is_equal = _are_equal_readings(left, right, zone)
     if is_equal and are_texts:
-        remedy = "write decimal(FIELD) or string(FIELD)"
+        remedy = "write decimal(x) or string(x)"
         note_guess("two different strings are equal as numbers or times", remedy)
     return is_equal
 

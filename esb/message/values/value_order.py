@@ -60,7 +60,7 @@ def order_keys(values: Sequence[Any], zone: tzinfo, operator: str) -> Sequence[A
         return numbers
     if (days := _read_all(read_day, values)) is not None:
         if are_texts and is_noting_guesses() and not any(map(as_day_or_time, values)):
-            note_guess("strings are compared as dates", 'write date(FIELD, "FORMAT") or string(FIELD)')
+            note_guess("strings are compared as dates", 'write date(x, "FORMAT") or string(x)')
         return comparable_moments(days, zone) if any(isinstance(day, datetime) for day in days) else days
     if not are_texts:
         return values
@@ -113,7 +113,7 @@ def _declared_letters(values: Sequence[str], zone: tzinfo, operator: str) -> lis
             keys = without_guesses(order_keys, list(map(undeclared, values)), zone, operator)
             if not _is_order_of_letters(dict(zip(texts, keys, strict=True))):
                 meaning = "a declared string is compared character by character, but the values sort differently"
-                note_guess(meaning, "write decimal(x) or date(x, FORMAT), or string(x) on both sides", is_notice=True)
+                note_guess(meaning, "write decimal(x), date(x) with its format, or string(x)", is_notice=True)
     return texts
 
 
@@ -128,7 +128,7 @@ def _schema_letters(values: Sequence[str], zone: tzinfo, operator: str) -> list[
     pairs = pairwise(key for _, key in sorted(dict(zip(texts, keys, strict=True)).items()))
     if any(one > other or (one == other and not operator.endswith("()")) for one, other in pairs):
         found = "strings of a schema that sort differently as characters and as values"
-        raise _no_order(operator, found, "write decimal(x), timestamp(x), date(x, FORMAT) or string(x)")
+        raise _no_order(operator, found, "write decimal(x), timestamp(x), date(x) with its format, or string(x)")
     return texts
 
 
@@ -144,7 +144,7 @@ def _check_numbers(texts: Sequence[str], numbers: Sequence[Any], operator: str) 
             found = "numbers that look like times, such as 199912312359 and 20000101, or 11.2025 and 02.2026"
             raise _no_order(operator, found, "read them as times, or write decimal(x) or string(x)")
     if is_noting_guesses() and not _is_order_of_letters(dict(zip(texts, numbers, strict=True))):
-        note_guess("strings are compared as numbers", "write decimal(FIELD) or string(FIELD)")
+        note_guess("strings are compared as numbers", "write decimal(x) or string(x)")
 
 
 def _check_letters(texts: set[str], number_texts: set[str], operator: str) -> None:

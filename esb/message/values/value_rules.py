@@ -24,7 +24,7 @@ _MAY_BE_THOUSANDS: Final = re.compile(r"-?[1-9][0-9]{0,2}\.[0-9]{3}")
 _NANOSECONDS: Final = re.compile(r"[.,][0-9]{7}")
 """Python would drop these digits, and two times would get one key."""
 TRUTH_KEYS: Final = frozendict({"True": "true", "TRUE": "true", "False": "false", "FALSE": "false"})
-_DECLARE_KEY: Final = "write string(FIELD) for a code, or decimal(FIELD) for a number"
+_DECLARE_KEY: Final = "write string(x) for a code, or decimal(x) for a number"
 _GIVE_KEY: Final = 'refuse or filter such data first, or write default(x, "") if it belongs together'
 _MAX_KEY_EXPONENT: Final = 1000
 _MAX_USUAL_DECIMALS: Final = 6

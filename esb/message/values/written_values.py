@@ -22,7 +22,7 @@ from esb.message.values.typed_values import (
 
 _WITHOUT_MARK: Final = frozenset({str, int, bool, Decimal, NoneType, DeclaredText, SchemaText, TimeText})
 _DECLARE: Final = (
-    'if it is 1250, write decimal = "," and types = { COLUMN = "decimal" } at the read. '
+    'if it is 1250, write decimal = "," and types = {{ {} = "decimal" }} at the read. '
     'If it is a fraction or a code, write decimal = "."'
 )
 _NAMES: Final = re.compile(r"\.(\w+)")
@@ -46,7 +46,7 @@ def refuse_misread_numbers(tree: Any, place: str = "body", texts: Collection[str
     note_faulty_cells(tree)
     if not has_made_thousands():
         return
-    path = _find_thousands(tree, texts)
+    path = _find_thousands(tree, texts, next(reversed(_NAMES.findall(place)), "COLUMN"))
     if path is not None:
         raise misread_number(place + path)
 
@@ -64,12 +64,17 @@ def misread_number(place: str, mark: str = ",") -> EncodeError:
     )
 
 
-def _find_thousands(tree: Any, texts: Collection[str]) -> str | None:
+def _as_key(name: str) -> str:
+    return name if name.isidentifier() and name.isascii() else f'"{name:.80}"'
+
+
+def _find_thousands(tree: Any, texts: Collection[str], column: str) -> str | None:
     is_map = isinstance(tree, dict)
     if not is_map and not isinstance(tree, (list, tuple)):
         mark = tree.mark if looks_like_fraction(tree) else ""
         if mark == "?":
-            note_guess("a string such as 1.250 is passed on as a fraction, but can be 1250", _DECLARE, is_notice=True)
+            meaning = "a string such as 1.250 is passed on as a fraction, but can be 1250"
+            note_guess(meaning, _DECLARE.format(column), is_notice=True)
         return "" if mark == "," else None
     entries = tree.items() if is_map else enumerate(tree)
     for key, value in entries:
@@ -77,7 +82,7 @@ def _find_thousands(tree: Any, texts: Collection[str]) -> str | None:
             continue
         if key in texts:
             continue
-        path = _find_thousands(value, texts)
+        path = _find_thousands(value, texts, _as_key(str(key)) if is_map else column)
         if path is not None:
             return f".{key}{path}" if is_map else f"[{key}]{path}"
     return None

@@ -58,7 +58,7 @@ def note_cut_text(element: Any, key: Any) -> None:
     if key != TEXT_KEY or type(element) is not dict or key not in element or operand_text(element) is not element:
         return
     if any(value for name, value in element.items() if name != key and not is_attribute(name)):
-        remedy = 'before the read, set a header to xpath("string(PATH)") for all, or to xpath("PATH/text()")'
+        remedy = 'before the read, set a header to xpath("string(//PATH)") for all, or to xpath("//PATH/text()")'
         note_guess("the #text of an element ends before its first child", remedy, is_notice=True)
 
 
@@ -67,7 +67,7 @@ def note_compared_children(element: Any, text: Any) -> None:
     if type(element) is dict and isinstance(text, str) and text:
         children = [value for name, value in element.items() if not is_attribute(name)]
         if TEXT_KEY in element or (len(children) > 1 and text == " ".join(map(str, children))):
-            remedy = 'before the read, set a header to xpath("string(PATH)"), and compare that'
+            remedy = 'before the read, set a header to xpath("string(//PATH)"), and compare that'
             note_guess("an element with children never equals a string", remedy, is_notice=True)
 
 

@@ -46,9 +46,7 @@ def _parse(value: Any, function: str, pattern: re.Pattern[str] = _HL7_TIME) -> T
     """
     text = _first_text(value)
     if text in (None, "", '""'):
-        raise MissingField(
-            f"{function}: the time is empty. For a value in its place, write default({function}(...), ...)"
-        )
+        raise MissingField(f"{function}: the time is empty")
     if not isinstance(text, str):
         raise ExpressionError(f"{function} takes a time as a string", code="M254")
     if found := pattern.fullmatch(text.strip()):

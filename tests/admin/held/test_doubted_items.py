@@ -14,7 +14,7 @@ from esb.testing.harness import open_harness
 
 CSV = '{ read = "csv" }'
 MARKS = Example(['{ read = "csv", delimiter = ";" }', SPLIT, WRITE], "a;b\nx;1.250\n")
-MARKS_HINT = 'write decimal = "," and types = { COLUMN = "decimal" } at the read'
+MARKS_HINT = 'write decimal = "," and types = { b = "decimal" } at the read'
 ALL = {"kind": "held", "all": True}
 AS_INTEGER = '{ set = { "body.n" = "int(body.a)" } }'
 

@@ -174,7 +174,7 @@ async def test_the_outcome_of_the_read_applies_to_a_file_that_is_passed_on():
 @pytest.mark.slow
 async def test_json_refuses_such_a_value_and_names_the_function():
     result = await run([READ.replace("csv", "json"), WRITE], b'{"x": "2,50"}')
-    assert "decimal(x, " in result.held[0]
+    assert "decimal(body.x, " in result.held[0]
 
 
 @pytest.mark.slow
@@ -209,12 +209,12 @@ XSD = '<schema xmlns="http://www.w3.org/2001/XMLSchema"><element name="x" type="
 @pytest.mark.parametrize(
     ("suffix", "contract", "value", "cure"),
     [
-        ("toml", '[field]\nx = { type = "decimal" }', "2,50", 'decimal(x, ",")'),
+        ("toml", '[field]\nx = { type = "decimal" }', "2,50", 'decimal(body.x, ",")'),
         ("toml", '[field]\nx = { type = "date" }', "15.01.2027", 'format = "%d.%m.%Y"'),
-        ("json", '{"properties": {"x": {"type": "number"}}}', "2,50", 'decimal(x, ",")'),
-        ("json", '{"properties": {"x": {"format": "date"}}}', "15.01.2027", 'plainDate(x, "%d.%m.%Y")'),
-        ("xsd", XSD.format("decimal"), "2,50", 'decimal(x, ",")'),
-        ("xsd", XSD.format("date"), "15.01.2027", 'plainDate(x, "%d.%m.%Y")'),
+        ("json", '{"properties": {"x": {"type": "number"}}}', "2,50", 'decimal(body.x, ",")'),
+        ("json", '{"properties": {"x": {"format": "date"}}}', "15.01.2027", 'plainDate(body.x, "%d.%m.%Y")'),
+        ("xsd", XSD.format("decimal"), "2,50", 'decimal(body.x, ",")'),
+        ("xsd", XSD.format("date"), "15.01.2027", 'plainDate(body.x, "%d.%m.%Y")'),
     ],
 )
 async def test_a_contract_refuses_such_a_value_and_names_the_cure(suffix, contract, value, cure):

@@ -144,7 +144,7 @@ async def test_a_string_of_a_number_has_its_zero_only_with_the_type_text(value: 
 async def test_the_refusal_of_a_computed_key_names_a_remedy_that_ends_it() -> None:
     read, value = '{ read = "xml" }', 'lookup("plain", KEY, "none")'
     refusal = await site("string", "00100", "0100 100", value.replace("KEY", "int(body.R.a)"), "", read)
-    assert "string(x)" in refusal
+    assert "string(int(body.R.a))" in refusal
     assert (
         await site("string", "00100", "0100 100", value.replace("KEY", "string(int(body.R.a))"), "", read) == "at 100"
     )

@@ -192,7 +192,7 @@ def _read_key_rows(file: CsvFile, on: str) -> CaseFile:
     warn_about_misread(file, {"key": CellReader(file.parse_number).find_misread_key}, is_blocking=False)
     cases = [_build_case(file, row, key, f"({on}) == {_quote_cel(key)}") for row, key in keys]
     numbers = file.number_cells(["key"])
-    return CaseFile(cases, number_keys=NumberKeys(on, numbers[0] if numbers else frozenset()))
+    return CaseFile(cases, number_keys=NumberKeys(on, numbers[0] if numbers else frozenset(), file.name))
 
 
 def _read_rule_rows(file: CsvFile, options: CaseFileOptions, route: str, match: Literal["first", "all"]) -> CaseFile:

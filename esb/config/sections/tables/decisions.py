@@ -119,7 +119,9 @@ def build_decision(name: str, file: CsvFile, rules: Sequence[DecisionRule], opti
         check_equal_keys(file, column, cells, compared)
     if len(rules) <= MAX_COMPARED_ROWS:
         _warn_about_gaps(file, rules, options)
-    return Decision(name, options.when, options.match, tuple(rules), texts, file.number_cells(options.when))
+    return Decision(
+        name, options.when, options.match, tuple(rules), texts, file.number_cells(options.when), file=file.name
+    )
 
 
 def _check_columns(file: CsvFile, options: DecisionOptions, place: Place, diagnostics: Diagnostics) -> bool:

@@ -12,6 +12,7 @@ from esb.config.contracts.contract import field_path
 from esb.engine.routing.watches.route_reads import Point
 from esb.expressions.absent_fields import values_at
 from esb.expressions.body_reads import ANY_KEY, Keys
+from esb.expressions.field_hints import with_fields
 from esb.expressions.tree_access import MAP_TYPES
 from esb.message.guesses import WORK, Guess, call_with, report_guess
 from esb.message.trees.tree_rules import TreeRules
@@ -55,7 +56,8 @@ class ListName:
         other = self.find_new_name(tree, rules) if self.find_owner(tree, rules) is None else ""
         if other:
             meaning = f'a missing list counts as empty, but "{other:.80}" has such items'
-            guess = Guess(meaning, _REMEDY, field_path(self._path), is_notice=True)
+            path = field_path(self._path)
+            guess = Guess(meaning, with_fields(_REMEDY, [path]), path, is_notice=True)
             call_with(WORK, replace(WORK.get(), place=self._point.place), report_guess, guess)
 
     def _owners(self, tree: Any) -> Iterator[Mapping[str, Any]]:

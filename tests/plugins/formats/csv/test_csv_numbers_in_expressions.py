@@ -158,4 +158,4 @@ async def test_a_decimal_point_is_refused_in_a_file_with_a_comma_but_not_in_a_li
         await bus.settled()
         reasons = [letter.reason for letter in await held_items.found(bus.bus.store, "quarantine")]
         assert bus.targets["small"].bodies == ([f'{{"total":{expected}}}'.encode()] if expected else [])
-        assert ['decimal(x, ".")' in reason for reason in reasons] == ([] if expected else [True])
+        assert ['decimal(body.total, ".")' in reason for reason in reasons] == ([] if expected else [True])
