@@ -94,7 +94,7 @@ def test_a_skipped_line_is_explained_and_leaves_a_right_job_green() -> None:
     [
         ({"delimiter": ","}, "semicolon", "utf-8", 'delimiter = ";"'),
         ({"delimiter": ","}, "sep", "utf-8", 'delimiter = ";"'),
-        ({"encoding": "utf-8"}, "comma", "utf-16", 'encoding = "utf-16"'),
+        ({"encoding": "utf-8"}, "comma", "utf-16-le", 'encoding = "utf-16-le"'),
         ({"skip_first": 0}, "title", "utf-8", "skip_first = 1"),
         ({}, "semicolon", "cp1252", 'encoding = "windows-1252"'),
     ],

@@ -109,15 +109,14 @@ class HeaderRule:
         title = _filled(rows[0])
         if len(title) < 2 or self.count_names(title):
             return 0
-        has_number = any(_NUMBER.fullmatch(cell) and not _YEAR.fullmatch(cell) for cell in title)
+        has_digit = _DIGITS.search("".join(title)) is not None
+        has_number = has_digit and any(_NUMBER.fullmatch(cell) and not _YEAR.fullmatch(cell) for cell in title)
+        least_width = len(title) + (not has_number)
         for at, cells in enumerate(rows[1:HEADER_LINES], 1):
-            names = _filled(cells)
-            if self._named and self.count_names(names) >= min(len(self._named), 2):
+            if self._named and self.count_names(cells) >= min(len(self._named), 2):
                 return at
-            are_words = len(set(names)) == len(cells) > 1 and not any(map(_is_value, names))
-            below = _filled(rows[at + 1]) if at + 1 < len(rows) else []
-            if are_words and any(map(_is_value, below)) and min(len(names), len(below)) > len(title) - has_number:
-                are_narrow = all(len(_filled(row)) < len(names) for row in rows[:at])
+            if len(cells) >= least_width and at + 1 < len(rows) and _is_header_of(cells, rows[at + 1], least_width):
+                are_narrow = all(len(_filled(row)) < len(cells) for row in rows[:at])
                 return at if at == 1 or (are_narrow and any(map(_is_value, title))) else 0
         return 0
 
@@ -177,6 +176,12 @@ class HeaderRule:
 
 def _filled(cells: Sequence[str]) -> list[str]:
     return [cell.strip() for cell in cells if cell.strip()]
+
+
+def _is_header_of(cells: Sequence[str], row: Sequence[str], least_width: int) -> bool:
+    """Whether a line has a different word in each cell, and the row below it is as wide and has a number or a date."""
+    are_words = not any(map(_is_value, cells)) and len(set(_filled(cells))) == len(cells)
+    return are_words and len(_filled(row)) >= least_width and any(map(_is_value, row))
 
 
 def _form_of(cell: str) -> str:

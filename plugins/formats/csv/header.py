@@ -114,7 +114,8 @@ def check_first_line(header: CsvRecord, first: Sequence[CsvRecord], options: Rea
             setting = f"skip_first = {line - 1}" + ("" if mark == own else f", delimiter = {json.dumps(mark)}")
             message = f"line {line} looks like the header. If line {header.line} is a title, write {setting}"
             raise _header_error(message, line)
-    check_decimal_commas(records, options)
+    if len(header.cells) > 1:  # a single name shows the other delimiter itself
+        check_decimal_commas(records, options)
     if rule.is_row(header.cells, [record.cells for record in first]):
         message = f"line {header.line} looks like the rows below it: is the header missing?"
         raise _header_error(f"{message} {rule.advise_no_header(len(header.cells))}", header.line)

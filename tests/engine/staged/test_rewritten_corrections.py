@@ -113,6 +113,7 @@ async def test_a_correction_is_recognised_by_its_name_among_many_faulty_files() 
         assert sent(bus) == "acd"
 
 
+LOST_CELLS_WAIVER = '\n[[waive]]\ncode = "W481"\nat = "route.orders"\ndoubt = "spreadsheet-cell"\nreason = "a test"\n'
 UNCLEAR = {
     "long number": ("400638133393#", rows("4.00638E+12")),
     "date": ("#-2", rows("0#. Feb")),
@@ -129,7 +130,8 @@ UNCLEAR = {
 @pytest.mark.soak(ci_step=5)
 async def test_an_unclear_correction_is_parked_until_it_is_released(change: str, policy: str) -> None:
     before, again = UNCLEAR[change]
-    async with open_harness(CONFIG + policy) as bus:
+    waiver = LOST_CELLS_WAIVER if change == "long number" else ""
+    async with open_harness(CONFIG + policy + waiver) as bus:
         await drop(bus, rows(before, "many"))
         await drop(bus, again)
         reasons = await parked(bus)
