@@ -1,7 +1,6 @@
 """The step `enrich` with pages: requests one page after the other, and adds the items of all."""
 
 from collections.abc import Mapping, Sequence
-from functools import cache
 from typing import Any, Final, Protocol
 
 import msgspec
@@ -20,6 +19,7 @@ from esb_plugins.steps.paging import (
     page_field,
     pointer_to_next,
 )
+from esb_plugins.steps.response_trees import ResponseTrees
 from msgspec import Struct
 
 from esb import (
@@ -96,7 +96,7 @@ class PagedEnrich:
         self._numbers = page_numbers(paging.page or "", paging.first, paging.step) if is_counted else None
         self._field = page_field(paging)
         self._end = end_statuses(paging)
-        self._codec = cache(context.codec)
+        self._responses = ResponseTrees(context)
         self._json = context.codec("json")
         self._documents = context.documents
         self._courses: dict[tuple[Any, ...], _Course] = {}  # each request would decode all pages before it again
@@ -250,7 +250,7 @@ class PagedEnrich:
     def _read(self, answer: Answer, *, is_first: bool) -> tuple[Mapping[str, Any], Sequence[Any]]:
         """Parses a page, and returns its variables for expressions and its items."""
         assert self._items is not None
-        body = answer.tree(self._codec) if answer.body.strip() else None
+        body = self._responses.read(self._target, answer) if answer.body.strip() else None
         link = next_link(answer.headers.get("link", ""))
         scope = {"status": answer.status, "header": CaselessHeaders(answer.headers), "body": body, "Link": link}
         if reports_errors(body):

@@ -146,7 +146,7 @@ def _with_times(row: dict[str, Any], names: Sequence[str]) -> dict[str, Any]:
     return row | {name: text for name, text in texts.items() if isinstance(time_of(text), date)}  # not "infinity"
 
 
-def _typed_value(mark_of_codec: str, value: Any, kind: FieldType, dates: Sequence[str]) -> Any:
+def convert_value(mark_of_codec: str, value: Any, kind: FieldType, dates: Sequence[str]) -> Any:
     """Converts a value to the declared type `kind`, for a format that has no options for its spellings. Raises
     ValueError.
     """
@@ -181,11 +181,12 @@ def _tree_types(options: ReadOptions, codec: Codec, context: Context) -> TreeTyp
 
     Raises OptionError.
     """
-    if options.arrays == "shape" and options.shape is None:
+    received = context.schemas.get("")
+    if options.arrays == "shape" and options.shape is None and received is None:
         raise OptionError("arrays", '"shape" needs the shape of the body', 'add shape = "NAME@VERSION"')
     if "" in (options.arrays or ()) and options.arrays != "shape":
         raise OptionError("arrays", "in this format a path must name a field", 'remove ""')
-    if options.shape is None and not options.types and not options.arrays:
+    if options.shape is None and received is None and not options.types and not options.arrays:
         return None
     if options.codec_options.get("mode") == "jsonml":
         raise OptionError("shape", "a shape has no effect with jsonml", "remove shape")
@@ -202,14 +203,15 @@ def _tree_types(options: ReadOptions, codec: Codec, context: Context) -> TreeTyp
     types = {_path_in_tree(path, rules): kind for path, kind in options.types.items()}
     return TreeTypes.of_read(
         options.format,
-        members.typed_value or partial(_typed_value, members.decimal_mark),
+        members.typed_value or partial(convert_value, members.decimal_mark),
         {**dict.fromkeys(of_codec if isinstance(of_codec, Mapping) else ()), **types},
-        contract,
+        contract or received,
         has_numbers=rules.typed or options.format in _WITH_NUMBERS,
         arrays="shape"
         if options.arrays == "shape"
         else [_path_in_tree(path, rules, "arrays") for path in options.arrays or ()],
         namespaces=_namespaces(options, context),
+        single_fields=context.single_fields,
     )
 
 

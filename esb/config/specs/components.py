@@ -229,6 +229,8 @@ class StepSpec(ComponentSpec, frozen=True, kw_only=True):
     added_fields: frozenset[str] = frozenset()  # of `source`, by the step or by the format that it reads
     request_maps: tuple[str, ...] = ()  # the maps that make its requests
     promises: Mapping[str, Promise] = {}  # that hold for all its requests to a target
+    described_by: Mapping[str, tuple[Place, ...]] = {}  # the sources and targets that give its `Context.schemas`
+    single_fields: frozenset[str] = frozenset()  # see `Context`
 
     @property
     def maps(self) -> tuple[str, ...]:

@@ -46,6 +46,8 @@ class TypeReading(Struct, frozen=True, eq=False):
       are the user's own word.
     - `has_one_form`: the shape also decides which fields are lists.
     - `prefixes` are those of the names, by namespace.
+    - `single_fields` are the names of which the shape makes no list.
+    - `makes_objects`: with one form, an XML element that may have attributes is always an object.
     - `respelled` has the names of the fields of which the shape has ever made a value with other characters.
     """
 
@@ -56,6 +58,8 @@ class TypeReading(Struct, frozen=True, eq=False):
     has_counts: bool
     has_one_form: bool = False
     prefixes: Mapping[str, str] = {}
+    single_fields: frozenset[str] = frozenset()
+    makes_objects: bool = True
     places: dict[tuple[Shape, Paths, bool | None, str, Arrays], TreeTypes] = {}
     respelled: set[str] = set()
 
@@ -113,6 +117,8 @@ class TreeTypes:
         has_numbers: bool,
         arrays: Sequence[str] | Literal["shape"] = (),
         namespaces: Mapping[str, str] = {},
+        single_fields: frozenset[str] = frozenset(),
+        makes_objects: bool = True,
     ) -> TreeTypes:
         """Returns the types that a read step declares for the whole body.
 
@@ -121,7 +127,17 @@ class TreeTypes:
         shape, has_counts = (UNKNOWN_SHAPE, False) if contract is None else (contract.shape, contract.kind != "toml")
         keeps_spelling = not (has_numbers and (types or arrays))
         prefixes = {uri: key for key, uri in namespaces.items()}
-        reading = TypeReading(format, convert, has_numbers, keeps_spelling, has_counts, arrays == "shape", prefixes)
+        reading = TypeReading(
+            format,
+            convert,
+            has_numbers=has_numbers,
+            keeps_spelling=keeps_spelling,
+            has_counts=has_counts,
+            has_one_form=arrays == "shape",
+            prefixes=prefixes,
+            single_fields=single_fields,
+            makes_objects=makes_objects,
+        )
         return reading.place(shape, tuple(types.items()), arrays=Arrays.of(() if arrays == "shape" else arrays))
 
     def give[Read: Struct](self, read: Read) -> Read:
@@ -201,9 +217,10 @@ class TreeTypes:
 
         An XML element that may have attributes or children becomes an object, also if it has none.
         """
-        if self._rules.xml and isinstance(value, str) and self._shape.fields():
+        makes_objects = self._rules.xml and self.reading.makes_objects
+        if makes_objects and isinstance(value, str) and self._shape.fields():
             value = {TEXT_KEY: value} if self._shape.type or value.strip() else value if self._lists else {}
-        elif self._rules.xml and type(value) is dict and self._shape.type == "text" and self._shape.fields():
+        elif makes_objects and type(value) is dict and self._shape.type == "text" and self._shape.fields():
             value = {**value, TEXT_KEY: value.get(TEXT_KEY, "")}
         is_of_rows = self._is_body and type(value) is dict and list(value) == [self._rules.messages or "rows"]
         for name in self._lists:
@@ -222,6 +239,7 @@ class TreeTypes:
         if content is not None:  # the fields count the elements of one name in two namespaces together
             tags = (tag.lstrip("{").rpartition("}") for tag in content.names if content.room(tag) > 1)
             names = [f"{prefixes.get(uri, '')}:{name}".lstrip(":") for uri, _, name in tags if name in fields]
+        names = [name for name in names if name.rpartition(":")[2] not in self.reading.single_fields]
         return [name if self.reading.has_numbers else name + ALWAYS for name in names]
 
     def _typed(self, value: Any, path: str) -> Any:

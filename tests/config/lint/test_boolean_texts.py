@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 from support.small_configs import registry, written
+from support.typed_service import DOCUMENTS, FILES, config_of
 
 from esb import Problem, Reply
 from esb.admin.changes.trial_components import open_components
@@ -17,71 +18,13 @@ from esb.testing.harness import open_harness
 
 pytestmark = pytest.mark.slow
 
-XS = 'xmlns:xs="http://www.w3.org/2001/XMLSchema" xmlns:t="urn:t"'
-SCHEMA = f"""<xs:schema {XS} targetNamespace="urn:t" elementFormDefault="qualified">
-<xs:simpleType name="Digit"><xs:restriction base="xs:boolean"><xs:pattern value="0|1"/></xs:restriction></xs:simpleType>
-<xs:element name="Ask"><xs:complexType><xs:sequence><xs:element name="No" type="xs:string"/>
-  <xs:element name="Rush" type="xs:boolean" minOccurs="0"/></xs:sequence></xs:complexType></xs:element>
-<xs:element name="R"><xs:complexType><xs:sequence>
-  <xs:element name="Ok" type="xs:boolean"/><xs:element name="Word" type="xs:string"/>
-  <xs:element name="Digit" type="t:Digit"/>
-  <xs:element name="Maybe" type="xs:boolean" minOccurs="0" nillable="true"/>
-  <xs:element name="Flag" type="xs:boolean" minOccurs="0" maxOccurs="unbounded"/>
-  <xs:element name="Signed" minOccurs="0"><xs:complexType><xs:simpleContent><xs:extension base="xs:boolean">
-    <xs:attribute name="by" type="xs:string"/></xs:extension></xs:simpleContent></xs:complexType></xs:element>
-  <xs:element name="Line" minOccurs="0" maxOccurs="unbounded"><xs:complexType><xs:sequence>
-    <xs:element name="Sku" type="xs:string"/><xs:element name="Free" type="xs:boolean"/>
-  </xs:sequence><xs:attribute name="gift" type="xs:boolean"/></xs:complexType></xs:element>
-</xs:sequence><xs:attribute name="test" type="xs:boolean" use="required"/></xs:complexType></xs:element></xs:schema>"""
-WSDL = f"""<definitions xmlns="http://schemas.xmlsoap.org/wsdl/" xmlns:soap="http://schemas.xmlsoap.org/wsdl/soap/"
-  {XS} targetNamespace="urn:t"><types>{SCHEMA}</types>
-<message name="In"><part name="p" element="t:Ask"/></message><message name="Out"><part name="p" element="t:R"/></message>
-<portType name="P"><operation name="Ask"><input message="t:In"/><output message="t:Out"/></operation></portType>
-<binding name="B" type="t:P"><soap:binding transport="http://schemas.xmlsoap.org/soap/http"/><operation name="Ask">
-<input><soap:body use="literal"/></input><output><soap:body use="literal"/></output></operation></binding>
-</definitions>"""
-RPC = re.sub('name="p" element="[^"]*"', 'name="done" type="xs:boolean"', WSDL).replace(
-    "<soap:binding ", '<soap:binding style="rpc" '
-)
-FILES = {
-    "contracts/bank.wsdl": WSDL,
-    "contracts/rpc.wsdl": RPC,
-    "contracts/encoded.wsdl": RPC.replace('"literal"', '"encoded" namespace="urn:t"'),
-    "contracts/r@1.xsd": re.sub(r'<xs:element name="Ask">.*?</xs:element>', "", SCHEMA, count=1, flags=re.DOTALL),
-    "contracts/row@1.toml": '[field]\npaid = { type = "boolean" }\nname = { type = "text" }\n',
-}
-BEGIN = '<R xmlns="urn:t" xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance" test="0">'
-BEGIN += "<Ok>false</Ok><Word>no</Word><Digit>0</Digit>"
-LINE = '<Line gift="false"><Sku>a</Sku><Free>false</Free></Line>'
-DOCUMENTS = [
-    f"{BEGIN}</R>",
-    f'{BEGIN}<Maybe xsi:nil="true"/><Flag>0</Flag><Signed>false</Signed><Line><Sku>a</Sku><Free>0</Free></Line></R>',
-    f'{BEGIN}<Maybe>false</Maybe><Flag>0</Flag><Flag>false</Flag><Signed by="a">0</Signed>{LINE}{LINE}</R>',
-]
 FALSE_TEXT = re.compile('"(?:false|0)"')
 JSON = '{ write = "json" }'
 MAPPED = f'{{ map = "m" }}, {JSON}'
-ENRICH = """{ read = "json" }, { enrich = "bank", with = { No = '"1"' }, into = "body.a", arrays = [] }"""
-CHECKED = '{ read = "xml" }, { check = "r@1" }'
+ENRICH = """{ read = "json" }, { enrich = "bank", with = { No = '"1"' }, into = "body.a" }"""
+CHECKED = """{ read = "xml" }, { check = "r@1", if = 'has(body.R)' }"""
+"""A check with a condition gives the read no types."""
 SOAP_SOURCE = 'soap = "contracts/bank.wsdl", operation = "Ask", reply = "from:route:r"'
-
-
-def config_of(steps: str, more: str = "", source: str = 'memory = "r"', to: str = '"out"', bank: str = "bank") -> str:
-    return f"""esb = 2
-defaults = {{ owner = "tests@example.org" }}
-[route.r]
-from = {{ {source} }}
-do = [{steps}]
-to = [{to}]
-[target.out]
-memory = "out"
-[target.bank]
-soap = "contracts/{bank}.wsdl"
-operation = "Ask"
-url = "http://127.0.0.1:9/"
-only_reads = true
-{more}
-"""
 
 
 def copying(expression: str) -> str:
@@ -108,31 +51,29 @@ async def sent_by(config: str, documents: list[str]) -> list[Any]:
         return [json.loads(body) for body in bus.targets["out"].bodies]
 
 
-async def test_a_copied_boolean_of_a_response_is_named_with_its_conversion(tmp_path: Path) -> None:
-    config = config_of(f"{ENRICH}, {MAPPED}", "[map.m]\nx = 'body.a.R.Ok'")
+async def test_a_copied_boolean_is_named_with_its_conversion(tmp_path: Path) -> None:
+    config = config_of(f"{CHECKED}, {MAPPED}", "[map.m]\nx = 'body.R.Ok'")
     (warning,) = await warnings_of(config, tmp_path)
-    assert warning.message.startswith('route "r": contracts/bank.wsdl declares R.Ok as a boolean, but it leaves as a')
-    assert warning.hint == "write bool(body.a.R.Ok), or string(body.a.R.Ok) to keep the string"
-    assert warning.line == config.splitlines().index("x = 'body.a.R.Ok'") + 1
+    assert warning.message.startswith('route "r": r@1 declares R.Ok as a boolean, but it leaves as a')
+    assert warning.hint == "write bool(body.R.Ok), or string(body.R.Ok) to keep the string"
+    assert warning.line == config.splitlines().index("x = 'body.R.Ok'") + 1
     assert await sent_by(config, DOCUMENTS[:1]) == [{"x": "false"}]
     for function, value in (("bool", False), ("string", "false")):
-        cured = config.replace("body.a.R.Ok", f"{function}(body.a.R.Ok)")
+        cured = config.replace("body.R.Ok", f"{function}(body.R.Ok)")
         assert (await warnings_of(cured, tmp_path), await sent_by(cured, DOCUMENTS[:1])) == ([], [{"x": value}])
 
 
 @pytest.mark.parametrize("keeps", [False, True])
-@pytest.mark.parametrize("begin", [ENRICH, CHECKED], ids=["response", "contract"])
-async def test_the_advice_converts_each_boolean_of_a_document(begin: str, keeps: bool, tmp_path: Path) -> None:
-    before = await sent_by(config_of(f"{begin}, {JSON}"), DOCUMENTS)
+async def test_the_advice_converts_each_boolean_of_a_document(keeps: bool, tmp_path: Path) -> None:
+    before = await sent_by(config_of(f"{CHECKED}, {JSON}"), DOCUMENTS)
     added: list[str] = []
-    steps = begin
+    steps = CHECKED
     while found := await warnings_of(config_of(f"{steps}, {JSON}"), tmp_path):
-        advice = re.findall(r"\{ (?:set = \{ )?(.*?) \}", found[0].hint)[0]
+        advice = re.findall(r"\{ (.*?) \}", found[0].hint)[0]
         assert len(added) < 3, advice
         added.append(advice.replace("bool(", "string(").replace('"bool"', '"text"') if keeps else advice)
         fields = ", ".join(added)
-        typed = begin.replace('"xml"', f'"xml", types = {{ {fields} }}')
-        steps = f"{begin}, {{ set = {{ {fields} }} }}" if begin == ENRICH else typed
+        steps = CHECKED.replace('"xml"', f'"xml", types = {{ {fields} }}')
     after = await sent_by(config_of(f"{steps}, {JSON}"), DOCUMENTS)
     assert len(FALSE_TEXT.findall(json.dumps(before))) == 20
     assert after == (before if keeps else json.loads(FALSE_TEXT.sub("false", json.dumps(before))))
@@ -177,32 +118,22 @@ WARNED = {
     "yaml": config_of(f'{CHECKED}, {{ write = "yaml" }}'),
     "msgpack": config_of(f'{CHECKED}, {{ write = "msgpack" }}'),
     "jsonl": config_of(f'{CHECKED}, {LINES}, {{ write = "jsonl" }}'),
-    "check before the read": config_of(f'{{ check = "r@1" }}, {READ}'),
-    "element of a wsdl": config_of(f'{{ read = "xml" }}, {{ check = "bank.wsdl#R" }}, {JSON}'),
     "field list": config_of(f'{{ read = "csv" }}, {{ split = "rows" }}, {{ check = "row@1" }}, {JSON}'),
     "other typed column": config_of(
         f'{{ read = "csv", types = {{ name = "text" }} }}, {{ split = "rows" }}, {{ check = "row@1" }}, {JSON}'
     ),
-    "no write": config_of(ENRICH),
-    "ask": config_of(f"{ENRICH.replace('enrich', 'ask')}, {MAPPED}", copying("body.a.R.Ok")),
-    "ask several": config_of(f"{ASK_ALL}, {MAPPED}", copying("body.a.bank.R.Ok")),
-    "variable": config_of(f"{ENRICH.replace('body.a', 'local.a')}, {MAPPED}", copying("local.a.R.Ok")),
-    "envelope": config_of(f"{ENRICH}, {MAPPED}", "envelope = true\n" + copying("body.a.Envelope.Body.R.Ok")),
-    "rpc": config_of(f"{ENRICH}, {MAPPED}", copying("body.a.AskResponse.done"), bank="rpc"),
-    "encoded": config_of(f"{ENRICH}, {MAPPED}", copying("body.a.AskResponse.done"), bank="encoded"),
-    "reply": config_of(f"""{ENRICH}, {{ reply = "{{ {{'ok': body.a.R.Ok}} }}" }}""", to='"bank"'),
-    "source": config_of(f'{{ read = "xml" }}, {{ reply = "{{body}}" }}, {JSON}', source=SOAP_SOURCE),
     "each": config_of(
         f"{CHECKED}, {MAPPED}", "[map.m]\nl = { each = 'body.R.Line', map = 'l' }\n[map.l]\nf = 'item.Free'"
     ),
     "let": config_of(f"{CHECKED}, {MAPPED}", "[map.m]\n'let r' = 'body.R'\nx = 'r.Ok'"),
     "spread": config_of(f"{CHECKED}, {MAPPED}", "[map.m]\n'...' = 'body.R.Line[0]'"),
     "gather": config_of(f'{CHECKED}, {LINES}, {{ gather = "split" }}, {JSON}'),
-    "tap": config_of(f'{ENRICH}, {{ tap = "out" }}', to='"bank"'),
     "request": config_of(f"""{CHECKED}, {{ ask = "out", with = {{ ok = 'body.R.Ok' }} }}"""),
     "steps of a recipient": config_of(CHECKED, to=f'{{ target = "out", do = [{JSON}] }}'),
     "next route": config_of(CHECKED, NEXT % READ, to='"route:next"'),
-    "response route": config_of("", NEXT % READ, to='{ target = "bank", response = "route:next" }'),
+    "route behind a source": config_of(
+        "", NEXT % READ, source=SOAP_SOURCE.replace("route:r", "out"), to='"route:next", "out"'
+    ),
     "accepts": config_of(
         f'{{ read = "csv" }}, {{ split = "rows" }}, {JSON}',
         '[target.crm]\nmemory = "crm"\naccepts = "row@1"',
@@ -213,6 +144,19 @@ WARNED = {
     ),
 }
 QUIET = {
+    "check before the read": config_of(f'{{ check = "r@1" }}, {READ}'),
+    "element of a wsdl": config_of(f'{{ read = "xml" }}, {{ check = "bank.wsdl#R" }}, {JSON}'),
+    "no write": config_of(ENRICH),
+    "ask": config_of(f"{ENRICH.replace('enrich', 'ask')}, {MAPPED}", copying("body.a.R.Ok")),
+    "ask several": config_of(f"{ASK_ALL}, {MAPPED}", copying("body.a.bank.R.Ok")),
+    "variable": config_of(f"{ENRICH.replace('body.a', 'local.a')}, {MAPPED}", copying("local.a.R.Ok")),
+    "envelope": config_of(f"{ENRICH}, {MAPPED}", "envelope = true\n" + copying("body.a.Envelope.Body.R.Ok")),
+    "rpc": config_of(f"{ENRICH}, {MAPPED}", copying("body.a.AskResponse.done"), bank="rpc"),
+    "encoded": config_of(f"{ENRICH}, {MAPPED}", copying("body.a.AskResponse.done"), bank="encoded"),
+    "reply": config_of(f"""{ENRICH}, {{ reply = "{{ {{'ok': body.a.R.Ok}} }}" }}""", to='"bank"'),
+    "source": config_of(f'{{ read = "xml" }}, {{ reply = "{{body}}" }}, {JSON}', source=SOAP_SOURCE),
+    "tap": config_of(f'{ENRICH}, {{ tap = "out" }}', to='"bank"'),
+    "response route": config_of("", NEXT % READ, to='{ target = "bank", response = "route:next" }'),
     "xml": config_of(f'{CHECKED}, {{ write = "xml" }}'),
     "csv": config_of(f'{CHECKED}, {{ map = "m" }}, {{ write = "csv" }}', copying("body.R.Ok")),
     "no schema": config_of(READ),

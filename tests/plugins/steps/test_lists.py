@@ -165,14 +165,13 @@ async def test_an_absent_list_stays_absent_without_a_star(path: str, write: str,
         (f'{{ map = "m" }}, {TO_JSON}', "body.Order.ID", False),
     ],
 )
-def test_a_shape_alone_warns_until_arrays_says_what_is_meant(
-    steps: str, rule: str, warns: bool, tmp_path: Path
-) -> None:
+def test_arrays_that_leaves_out_a_list_of_the_shape_warns(steps: str, rule: str, warns: bool, tmp_path: Path) -> None:
     write_files(tmp_path, {name: text.encode() for name, text in FILES.items()})
-    for arrays in ("", ", arrays = []", ', arrays = "shape"'):
+    some = ', arrays = ["Order.Pay.Digits"]'
+    for arrays in (some, "", ", arrays = []", ', arrays = "shape"'):
         config = route_config(f'{{ read = "xml", shape = "o@1"{arrays} }}, {steps}', rule and f"[map.m]\nx = '{rule}'")
         codes = [problem.code for problem in find_problems(written(tmp_path, config), registry())]
-        assert [code for code in codes if code != "W322"] == ["W445"] * (warns and not arrays)
+        assert [code for code in codes if code != "W322"] == ["W445"] * (warns and arrays == some)
 
 
 @pytest.mark.parametrize(("named", "warns"), [("", True), (', "Order.Lines.Line.Qty[*]"', False)])

@@ -197,9 +197,9 @@ async def test_a_shape_gives_elements_and_attributes_their_types() -> None:
     [found] = await sent(ORDER, f'{READ}, {{ write = "json" }}', files=CONTRACTS)
     assert json.loads(found)["Order"] == {
         "Id": "1.10", "Hot": True, "Due": "2026-03-01+01:00", "Total": {"@net": False, "#text": 100.5},
-        "Serial": "SN100234", "Size": 42, "Tags": {"Tag": "urgent"},
+        "Serial": ["SN100234"], "Size": [42], "Tags": {"Tag": "urgent"},
         "Pay": [{"@type": "Card", "No": 7}, {"@type": "Bank", "No": "007"}],
-        "Head": {"Qty": 1}, "Line": {"Qty": 5, "Serial": "AB"},
+        "Head": {"Qty": 1, "Serial": []}, "Line": [{"Qty": 5, "Serial": ["AB"]}], "Lane": [],
     }  # fmt: skip
 
 
@@ -216,7 +216,7 @@ async def test_a_day_with_an_offset_is_that_day_in_a_workbook() -> None:
 async def test_a_shape_checks_nothing() -> None:
     body = '<Order xmlns="urn:v2"><Hot>yes</Hot><Due>soon</Due><New>1</New><Size/><Total>1</Total><Id><A>1</A></Id></Order>'
     wanted = {"Hot": "yes", "Due": "soon", "New": "1", "Size": "", "Total": 1, "Id": {"A": "1"}}
-    assert await values_of(["body.Order"], body) == [wanted]
+    assert await values_of(["body.Order"], body, READ.replace(" }", ", arrays = [] }")) == [wanted]
 
 
 async def test_types_come_before_the_shape() -> None:

@@ -22,7 +22,13 @@ from esb.config.lint.fields.edited_paths import (
     unreachable,
 )
 from esb.config.lint.fields.known_fields import fields_after_step
-from esb.config.lint.fields.shape_types import ShapedBody, first_list, written_as_text, written_in_two_forms
+from esb.config.lint.fields.shape_types import (
+    ListedNames,
+    ShapedBody,
+    first_list,
+    written_as_text,
+    written_in_two_forms,
+)
 from esb.config.lint.fields.table_columns import missing_in_rows, report_missing, rows_after
 from esb.config.lint.fields.unknown_fields import FieldAccessChecker, LocatedText
 from esb.config.lint.fields.void_lines import find_void_lines
@@ -86,8 +92,8 @@ class BodyFlow:
         """The fields that copy an element which may repeat, with its name, in the same way."""
         paths = (path for step in with_inner_steps(route.do) for _, path in leaves(_arrays_of(step) or []))
         self._arrays = {str(path).rpartition(".")[2].removesuffix(ALWAYS) for path in paths}
-        self._listed = {name.rpartition(":")[2] for name in self._arrays}
-        """The last names of the paths in `arrays`, without the prefixes that a shape does not have."""
+        singles = {name for step in self._schema_reads for name in step.single_fields}
+        self._listed = ListedNames({name.rpartition(":")[2] for name in self._arrays}, singles)
         self._prefix = f'route "{route.name}": '
         self._contract_flow = ContractFlow(config, route, diagnostics, fields)
 
@@ -326,7 +332,7 @@ class BodyFlow:
     def _check_lists(self, write: StepSpec, body: BodyState) -> None:
         """Warns of elements that a shape lets repeat, unless `arrays` of the read says which of them are lists."""
         shaped = (step for step in with_inner_steps(self._route.do) if step.effect.shape)
-        reads = (step for step in shaped if _arrays_of(step) not in ("shape", [], ()))
+        reads = (step for step in shaped if step.single_fields or _arrays_of(step) not in ("shape", [], ()))
         read = next((step for step in reads if TreeRules.of(str(step.main_value)).xml), None)
         if read is None:
             return
@@ -340,7 +346,7 @@ class BodyFlow:
     def _reading(self, body: BodyState) -> BodyFacts:
         steps = list(with_inner_steps(self._route.do))
         has_parts = any(step.effect.body == "parts" for step in steps)
-        has_shape = any(step.effect.shape for step in steps)
+        has_shape = any(step.effect.shape or "" in step.described_by for step in steps)
 
         def is_declared(names: tuple[str, ...]) -> bool:
             is_lacking = body.fields is not None and body.fields.lacks(names[1:])

@@ -8,7 +8,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.config.contracts.folder import ContractFolder
-from esb.config.lint.component_files import DescribedPeer
+from esb.config.lint.component_files import DescribedPeer, received_shape
 from esb.config.lint.fields.known_fields import path_keys
 from esb.config.lint.fields.text_values import NO_TEXT, TextSource, TextValue, ValueTracer, Variables, either_value
 from esb.config.lint.option_texts import expressions_in
@@ -22,12 +22,9 @@ from esb.config.specs.routes import RecipientSpec
 from esb.config.toml.diagnostics import Diagnostics, SourceMap
 from esb.config.ways import links_of_step, steps_of_config, with_linked_targets
 from esb.errors import Problem, build_problem, join_first
-from esb.expressions.syntax.syntax_tree import field_text
 from esb.groups import group_pairs
-from esb.message.shapes.shape import Shape, ShapeField
 from esb.message.trees.tree_path import TreePath
 from esb.message.trees.tree_rules import TreeRules
-from esb.message.xml.element_text import TEXT_KEY
 from esb.plugin.option_types import RequestMap, RequestTemplate
 from esb.plugin.registry import Registry
 
@@ -111,10 +108,7 @@ class _BooleanFlow:
     def _received_by(self, spec: ComponentSpec) -> TextValue:
         """Returns the declared structure of the XML that a source or a target receives, as from its WSDL."""
         if spec.place not in self._received:
-            peer = self._peers[spec.place]
-            shape = peer.received_schema().shape
-            for name in reversed(peer.outer_elements):
-                shape = _with_root(name, shape)
+            shape = received_shape(self._peers[spec.place])
             self._received[spec.place] = TextValue(shape=shape, declared_by=str(spec.main_value))
         return self._received[spec.place]
 
@@ -228,22 +222,12 @@ class _BooleanFlow:
         if step.effect.map is not None:
             return self._mapped(step, state)
         if step.callees:
-            return self._responses(step, path.text)
+            return NO_TEXT  # a WSDL has given a response its types
         variables = state.variables
         if path.choices:
             variables = {**variables, "item": variables[path.root].at(path.keys[: path.choices[-1][0]])}
         found = ((text, place) for text, place in expressions_in(step) if place[-1] == path.text)
         return either_value([self._tracer.of_expression(text, place, variables) for text, place in found])
-
-    def _responses(self, step: StepSpec, into: str) -> TextValue:
-        """The response of the only target of a step, or the responses by the names of the targets."""
-        if getattr(step.options, "items", None) is not None:
-            return NO_TEXT
-        if isinstance(step.main_value, str):
-            return _as_response(self._response_of(step.main_value), into)
-        return TextValue(
-            fields={name: _as_response(self._response_of(name), into + field_text(name)) for name in step.callees}
-        )
 
     def _follow_side_ways(self, step: StepSpec, state: _State) -> None:
         """Checks the copies, the requests and the reply that a step sends for booleans that are strings."""
@@ -306,7 +290,7 @@ def _after_read(read: StepSpec, state: _State) -> TextValue:
     options = read.option("codec_options", {})
     is_xml = TreeRules.of(format).xml
     has_texts = is_xml or not read.codec_traits.isdisjoint(("texts", "delimited"))
-    if read.effect.shape or options.get("mode") == "jsonml" or not has_texts:
+    if read.effect.shape or read.described_by or options.get("mode") == "jsonml" or not has_texts:
         return NO_TEXT
     body = TextValue(TextSource(has_rows="rows" in read.codec_traits))
     if is_xml and state.body.shape.is_xml_body:
@@ -315,16 +299,6 @@ def _after_read(read: StepSpec, state: _State) -> TextValue:
     for path in (*getattr(read.options, "types", {}), *options.get("types", {})):
         body = body.with_field([*above, *path.split(".")], NO_TEXT)
     return body
-
-
-def _as_response(document: TextValue, into: str) -> TextValue:
-    return document if document == NO_TEXT else replace(document, source=TextSource(into))
-
-
-def _with_root(name: str, inner: Shape) -> Shape:
-    """The shape of a document with one more element around it."""
-    fields = {name: ShapeField(name, lambda: inner, least=1)}
-    return Shape(is_xml_body=True, fields=lambda: fields)
 
 
 def _variable_path(text: str) -> TreePath | None:
@@ -355,9 +329,6 @@ def _cure(values: Sequence[TextValue]) -> str:
     if len(values) == 1 and first.copy is not None and first.copy.path and _is_always_one_string(first):
         return f"write bool({first.copy.path}), or string({first.copy.path}) to keep the string"
     named = [value for value in values if value.source == first.source][:MAX_NAMED_FIELDS]
-    if first.source is not None and first.source.into:
-        fields = ", ".join(dict.fromkeys(_conversion(value, first.source.into) for value in named))
-        return f"add {{ set = {{ {fields} }} }} after the request, with string() in place of bool() to keep a string"
     types = ", ".join(dict.fromkeys(f'"{_dotted_path(value)}" = "bool"' for value in named))
     hint = f'write types = {{ {types} }} at the read, with "text" in place of "bool" to keep a string'
     return hint if len(named) == len(values) else f"{hint}. A shape at the read converts all values at once"
@@ -372,27 +343,3 @@ def _dotted_path(value: TextValue) -> str:
     """The path as `types` spells it."""
     has_rows = value.source is not None and value.source.has_rows
     return ".".join(field.name for field in value.path[int(has_rows) :])
-
-
-def _conversion(value: TextValue, into: str) -> str:
-    """The entry of a `set` that converts one boolean of a response. It leaves an absent or nil element as it is."""
-    path = into
-    read = into
-    may_be_absent = False
-    for field in value.path:
-        path += field_text(field.name)
-        read += field_text(field.name)
-        may_be_absent = may_be_absent or not field.least or field.shape.nullable
-        if field.most > 1:
-            path += "[*]"
-            read = "item"
-            may_be_absent = field.shape.nullable
-    converted = f"bool({read})"
-    if value.path and value.path[-1].shape.fields():  # an element with attributes is a map, and must keep them
-        with_attributes = f'{read}.transformMap(k, v, k == "{TEXT_KEY}" ? bool(v) : v)'
-        converted = f"type({read}) == map ? {with_attributes} : {converted}"
-    if may_be_absent:
-        is_present = "item != null" if read == "item" else f"has({read})"
-        converted = f"{is_present} ? optional.of({converted}) : optional.none()"
-    key = f"'{path}'" if '"' in path else f'"{path}"'
-    return f"{key} = '{converted}'"

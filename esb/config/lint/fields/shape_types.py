@@ -22,6 +22,16 @@ _BY_POSITION: Final = frozenset(("left", "substring", "charAt", "startsWith", "l
 _WRITTEN_NUMBER: Final = re.compile(r"-?[0-9]+(?:\.([0-9]+))?")
 
 
+class ListedNames(Struct, frozen=True):
+    """The names that a read makes lists of: those in its `arrays`, or all but the `singles` of a read without them."""
+
+    named: Collection[str]
+    singles: Collection[str]
+
+    def __contains__(self, name: str) -> bool:
+        return name not in self.singles if self.singles else name in self.named
+
+
 class ShapedBody(Struct, frozen=True):
     """A body that a read has typed by a schema, with the checks for surprising types. `typed` are the last names of the
     paths in the read's `types`.
@@ -52,7 +62,7 @@ class ShapedBody(Struct, frozen=True):
         """Whether an expression is a field with an amount that the schema declares as a string."""
         return bool(_decimal_places(self._shape_of(tree, known)))
 
-    def copied_list(self, tree: Any, known: Mapping[str, Names], listed: Collection[str]) -> str:
+    def copied_list(self, tree: Any, known: Mapping[str, Names], listed: ListedNames) -> str:
         """Returns the name of an element that may repeat and is not `listed`, in the value that an expression copies;
         "" if there is none.
         """
@@ -72,7 +82,7 @@ class ShapedBody(Struct, frozen=True):
         return self.shape.at(names[1:]) if names and names[-1] not in self.typed else UNKNOWN_SHAPE
 
 
-def first_list(shape: Shape, listed: Collection[str]) -> str:
+def first_list(shape: Shape, listed: ListedNames) -> str:
     """Returns the path of the first field that a schema allows to repeat, and whose name is not among those `listed` as
     lists; "" if there is none.
     """

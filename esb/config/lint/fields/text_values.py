@@ -41,13 +41,11 @@ _RESULT_MACROS: Final = frozenset({"map", "transformList", "bind", "optMap", "op
 
 
 class TextSource(Struct, frozen=True):
-    """The step that has parsed a document into untyped strings: a read, or the request whose response is at the path
-    `into`.
+    """The read that has parsed a document into untyped strings.
 
     `has_rows`: the read puts the rows of a table into the field `rows`.
     """
 
-    into: str = ""
     has_rows: bool = False
 
 
