@@ -66,6 +66,11 @@ def is_intended_hold(body: bytes, was: str, now: str) -> bool:
     return " W481 " in was or has_loss or (was.startswith("dropped") and "'body." in now)
 
 
+def has_refused_space(body: bytes, was: str) -> bool:
+    """Whether the last release has refused a CSV row for a space before a quoted cell, which is now skipped."""
+    return "M210" in was and re.search(rb'(^|[;\r\n]) "a"', body) is not None
+
+
 def assert_same_results(releases: Sequence[Release], generate: Generator, draw: Draw, root: Path) -> None:
     """A failure names the folder of the configuration, which then has each message that differs as a file."""
     differences = []
@@ -80,6 +85,8 @@ def assert_same_results(releases: Sequence[Release], generate: Generator, draw: 
         for label, was in before.items():
             now = after.get(label, "")
             body = bodies.get(label, b"")
+            if has_refused_space(body, was):
+                continue
             if was not in (now, NAMED_CHARSET.sub("", now)) and not is_intended_hold(body, was, now):
                 (folder / label).write_bytes(body)
                 differences.append(describe_difference(str(folder / label), was, now))

@@ -83,3 +83,12 @@ def test_a_wrong_byte_spoils_only_its_own_line(layout: Path) -> None:
 
 def test_ctrl_z_ends_the_lines(layout: Path) -> None:
     assert codec(layout).decode(b"Rome    007\r\n\x1a").tree == {"rows": ROWS[:1]}
+
+
+@pytest.mark.parametrize("saved", ["utf-8-sig", "utf-16"])
+@pytest.mark.parametrize(("count", "town"), [({}, "Łódź"), ({"count": "bytes"}, "Köln")])
+def test_a_byte_order_mark_wins_over_the_encoding(layout: Path, saved: str, count: dict[str, str], town: str) -> None:
+    towns = codec(layout, encoding="windows-1252", **count)
+    body = f"{town}    012\n".encode(saved)
+    [part] = towns.parts(cut(body, 3), "rows")
+    assert towns.decode(body).tree["rows"] == [towns.decode_part(part.raw).tree] == [{"town": town, "no": 12}]
