@@ -170,7 +170,7 @@ async def approve_plan(control: ControlBus, request: ApproveRequest) -> Approved
         command = "esb run" if len(signed) >= needed else f"esb approve {request['plan'][:12]}, another key"
         return {"signed": list(signed), "next": command}
     moved = dict(request.get("moved") or {})
-    plan = PlannedChange(bus.config.hash, request.get("wanted", ""), moved)
+    plan = PlannedChange(bus.config.hash, request.get("wanted") or "", moved)
     if plan.hash != request["plan"]:
         plan = await config_versions.find_plan(bus, request["plan"], moved)
     signed = await approvals.sign(bus, plan, request["key"], request.get("reason", ""))

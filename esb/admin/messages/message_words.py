@@ -16,6 +16,7 @@ lazy from esb.admin.messages.waiting_reasons import HaltJson
 lazy from esb.admin.serializers import AttemptJson
 lazy from esb.admin.store.failed_calls import FailedCall
 lazy from esb.admin.store.released_items import DroppedItem
+lazy from esb.message.delivery_marks import RepeatChoice
 
 _PAUSE_KINDS: Final = ("table", "probed", "bus", "restore", "person", "connection")
 """The halts whose reason begins with "paused"."""
@@ -198,7 +199,7 @@ def single_hit(response: Mapping[str, Any]) -> str | None:
     return str(found[0]["id"]) if is_certain and len(found) == 1 and found[0]["exact"] else None
 
 
-CHOICE_EFFECTS: Final = {
+CHOICE_EFFECTS: Final[Mapping[RepeatChoice, str]] = {
     "keep-answers": "the other system keeps the old values, and later steps use the corrected message",
     "send-changed": "the new request is sent too, under a new ID, and the old write is not undone",
 }

@@ -4,7 +4,6 @@ import os
 import sys
 from contextlib import redirect_stdout
 from pathlib import Path
-from typing import Any, Literal, cast
 
 import click
 
@@ -76,12 +75,12 @@ def apply(
     If you pass the hash that `esb plan` has printed, it applies that plan without asking, unless something has
     changed since then."""
     why, update = break_glass or why, bool(update) if yes else update
-    request = {"reason": why, "break_glass": break_glass is not None, "probe": probe}
+    request = ApplyRequest(plan="", reason=why or "", break_glass=break_glass is not None, probe=probe)
     if all_nodes:
-        group = _open_group("apply", file, without, as_json)
+        group = GroupChange("apply", file, without, as_json)
         moved = _parse_moves(moves)
         _agree_on_plan(group, plan, moves, yes)
-        if applied := group.carry_out({**request, "moved": moved}):
+        if applied := group.carry_out({**request, "plan": None, "moved": moved}):
             _finish_change(file, applied, update, why)
         return
     shows_plan = not plan
@@ -92,21 +91,20 @@ def apply(
             return
         _confirm(shown["next"], yes)
         plan = shown["hash"]
-    fields = {**request, "plan": plan, "moved": _parse_moves(moves)}
-    response = _request_apply(file, fields)
+    response = _request_apply(file, {**request, "plan": plan, "moved": _parse_moves(moves)})
     if not shows_plan:
         print_warnings(response.get("warnings", ()))
     print_response(response, as_json, _print_config)
     _finish_change(file, response, update, why)
 
 
-def _request_apply(file: Path | None, fields: dict[str, Any]) -> AppliedFiles:
+def _request_apply(file: Path | None, request: ApplyRequest) -> AppliedFiles:
     """Asks the bus to apply a plan. If the bus refuses the hash, checks whether another environment is the cause.
 
     A matching hash covers the environment too, so `--env` matters only after a refusal.
     """
     try:
-        response = call_api(file, apply_plan, cast(ApplyRequest, fields), local=False)
+        response = call_api(file, apply_plan, request, local=False)
     except CommandError as error:
         if isinstance(error.__cause__, EsbError) and error.__cause__.code == "S570":
             _require_same_environment(file)
@@ -118,12 +116,6 @@ def _require_same_environment(file: Path | BusConfig | None) -> None:
     status = call_api(file, read_status, local=False)
     if other := describe_other_environment(status):
         raise CommandError(f"S570 nothing was applied: {other}, also for esb plan", 1)
-
-
-def _open_group(
-    command: Literal["apply", "rollback"], file: Path | None, without: tuple[str, ...], as_json: bool
-) -> GroupChange:
-    return GroupChange(command, file, without, as_json)
 
 
 def _agree_on_plan(group: GroupChange, plan: str, moves: tuple[str, ...], yes: bool) -> None:
@@ -219,18 +211,18 @@ def rollback(
 
     Your files stay as they are. esb ignores them until you change them again, even after a restart, and the status
     reports that."""
-    request = {"reason": why, **({"restore": list(restore)} if restore else {})}
+    request = RollbackRequest(reason=why or "", restore=list(restore))
     if all_nodes and running:
         raise click.UsageError("--running does not go with --all-nodes, which shows what each node runs")
     if all_nodes:
-        group = _open_group("rollback", file, without, as_json)
+        group = GroupChange("rollback", file, without, as_json)
         group.plan_rollback(config_hash, restore)
         if applied := group.carry_out(request):
             _warn_of_rollback(applied, " --all-nodes")
             _finish_change(file, applied, update, why)
         return
-    request |= {"table": config_hash, "running": running}
-    response = call_api(file, roll_back_config, cast(RollbackRequest, request), local=False)
+    request |= {"table": config_hash or "", "running": running}
+    response = call_api(file, roll_back_config, request, local=False)
     _warn_of_rollback(response)
     print_response(response, as_json, _print_config)
     _finish_change(file, response, update, why)

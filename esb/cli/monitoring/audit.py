@@ -6,7 +6,7 @@ import re
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Final, cast
+from typing import Final, Unpack
 
 import click
 import msgspec
@@ -136,10 +136,11 @@ def audit() -> None:
 @_filter_options
 @config_option
 @table_options
-def list_records(limit: int, file: Path | None, as_json: bool, **filters: str | None) -> None:
+def list_records(file: Path | None, as_json: bool, **filters: Unpack[RecordsRequest]) -> None:
     """List the records of all stores, each with its number in the chain of its store."""
     config = find_bus(file)[0]
-    records = list(_read_records(config, {**filters, "newest": True}, limit))
+    limit = filters["limit"]
+    records = list(_read_records(config, {**filters, "newest": "1"}, limit))
     records.sort(key=lambda record: (record["at"], record["number"]), reverse=True)
     print_response({"records": records[:limit]}, as_json, _print_records)
 
@@ -156,7 +157,7 @@ def _print_records(response: Mapping[str, list[StoreRecord]]) -> None:
 )
 @_filter_options
 @config_option
-def export(form: str, file: Path | None, **filters: str | None) -> None:
+def export(form: str, file: Path | None, **filters: Unpack[RecordsRequest]) -> None:
     """Print the records with their hashes, one in a line, the oldest of each store first.
 
     Exits with 1 when a worker or node is missing."""
@@ -167,7 +168,7 @@ def export(form: str, file: Path | None, **filters: str | None) -> None:
             print_line(format_syslog(record))
 
 
-def _read_records(config: BusConfig, request: Mapping[str, object], most: int | None = None) -> Iterator[StoreRecord]:
+def _read_records(config: BusConfig, request: RecordsRequest, most: int | None = None) -> Iterator[StoreRecord]:
     """Yields the audit records of all stores, page by page. It stops reading a store after `most` records or more.
 
     Without `most`, it ends with 1 if a store is missing.
@@ -176,8 +177,12 @@ def _read_records(config: BusConfig, request: Mapping[str, object], most: int | 
     counts: dict[str, int] = {}
     is_complete = has_more = True
     while has_more:
-        page = {**request, "after": list(positions.values()), "limit": min(most or PAGE_RECORDS, PAGE_RECORDS)}
-        response = call_api(config, list_records_handler, cast(RecordsRequest, page))
+        page: RecordsRequest = {
+            **request,
+            "after": list(positions.values()),
+            "limit": min(most or PAGE_RECORDS, PAGE_RECORDS),
+        }
+        response = call_api(config, list_records_handler, page)
         is_complete, has_more = is_complete and _is_complete(response), False
         for name, store in {store["id"]: store for store in response["stores"]}.items():
             for record in store["records"]:

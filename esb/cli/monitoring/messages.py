@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from operator import itemgetter
 from pathlib import Path
-from typing import Any, cast
+from typing import Unpack, cast
 
 import click
 
@@ -71,10 +71,10 @@ TAIL_START_COUNT = 10
 )
 @click.option("--limit", type=int, default=50, help="List at most this many items.")
 @click.pass_context
-def messages(context: click.Context, /, file: Path | None, as_json: bool, **filters: Any) -> None:
+def messages(context: click.Context, /, file: Path | None, as_json: bool, **filters: Unpack[MessagesRequest]) -> None:
     """List the newest messages; `esb messages show ID` shows one with its deliveries."""
     if context.invoked_subcommand is None:
-        response = call_api(file, list_messages, cast(MessagesRequest, filters))
+        response = call_api(file, list_messages, filters)
         print_response(response, as_json, _print_messages)
         newest = response["messages"][:1]
         print_next({"next": f"esb messages show {newest[0]['id']}" if newest else "esb status"})
@@ -107,7 +107,7 @@ def _shorten_list(text: str) -> str:
 
 @messages.command("search", epilog="Example: esb messages search 4711")
 @click.argument("q", metavar="[TEXT]", required=False)
-@click.option("--bodies", is_flag=True, help="Look for the words of TEXT in bodies. Needs --route and --since.")
+@click.option("--bodies", flag_value="1", help="Look for the words of TEXT in bodies. Needs --route and --since.")
 @click.option("--route", help="Only this route.")
 @click.option("--target", help="Only messages with a delivery to this target.")
 @click.option(
@@ -121,14 +121,14 @@ def _shorten_list(text: str) -> str:
 @config_option
 @table_options
 @click.pass_context
-def search_messages(context: click.Context, /, file: Path | None, as_json: bool, **criteria: Any) -> None:
+def search_messages(
+    context: click.Context, /, file: Path | None, as_json: bool, **criteria: Unpack[SearchRequest]
+) -> None:
     """Find messages by ID, business key, file name or error. A part of the value is enough. If exactly one message
     matches, the command prints its history. A text that is no key is also looked for in the bodies of held messages.
 
     The exit code is 1 if the search ran out of time, because messages may then be missing."""
-    response = call_api(
-        file, search.search_messages, cast(SearchRequest, {**criteria, "bodies": "1" if criteria["bodies"] else None})
-    )
+    response = call_api(file, search.search_messages, criteria)
     uid = None if as_json or criteria["before"] else single_hit(response)
     if uid is not None:
         context.invoke(trace, name=uid, file=file, as_json=False)

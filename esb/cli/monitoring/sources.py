@@ -1,7 +1,7 @@
 """`esb sources`: shows the positions and the lag of sources, starts a source, and resets a position."""
 
 from pathlib import Path
-from typing import Any, cast
+from typing import Any, Unpack
 from uuid import uuid4
 
 import click
@@ -87,9 +87,7 @@ def run_source(name: str, reason: str | None, file: Path | None, as_json: bool) 
 @click.option("--reason", "--why", "reason", help="The reason, which the audit log records.")
 @config_option
 @json_option
-def reset_source(
-    name: str, pairs: tuple[str, ...], reason: str | None, file: Path | None, as_json: bool, **seek: str | None
-) -> None:
+def reset_source(pairs: tuple[str, ...], file: Path | None, as_json: bool, **seek: Unpack[SeekSourceRequest]) -> None:
     """Let a source poll now, from its first page and with the values of `start`. If its `state` uses `item`, it
     recognizes the items that it has taken before. Otherwise they are delivered again, as are the rows of `sql`.
     A RabbitMQ stream takes --set start=VALUE: an offset, a time, "earliest" or "latest".
@@ -98,14 +96,14 @@ def reset_source(
     Messages that are read again are delivered again, and messages that are skipped are never read."""
     if any("=" not in pair for pair in pairs):
         raise click.BadParameter("write NAME=VALUE", param_hint="--set")
-    if any(value is not None for value in seek.values()):
+    if any(seek.get(name) is not None for name in ("offset", "at", "partition")):
         if pairs:
             raise click.BadParameter("it does not go with --offset, --time or --partition", param_hint="--set")
-        sought = call_api(file, seek_source, cast(SeekSourceRequest, {"name": name, "reason": reason, **seek}))
+        sought = call_api(file, seek_source, seek)
         print_with_next(sought, as_json, _print_offsets)
     else:
         values = {key.strip(): value.strip() for key, _, value in (pair.partition("=") for pair in pairs)}
-        request = ResetSourceRequest(name=name, values=values, id=uuid4().hex, reason=reason or "")
+        request = ResetSourceRequest(name=seek["name"], values=values, id=uuid4().hex, reason=seek["reason"] or "")
         response = call_api(file, reset_source_handler, request)
         print_with_next(response, as_json, lambda result: print_line(f"{result['reset']} is at {result['position']}"))
 

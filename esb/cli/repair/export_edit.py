@@ -2,9 +2,10 @@
 
 import base64
 import os
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import partial
 from pathlib import Path
-from typing import Any, Literal, TypedDict, cast, get_args
+from typing import Any, Literal, TypedDict, get_args
 
 import click
 import msgspec
@@ -30,6 +31,7 @@ lazy from esb.admin.held.dead_letter_commands import Edited
 lazy from esb.admin.held.dead_letter_details import HeldDetails
 lazy from esb.admin.request_types import EditRequest
 lazy from esb.admin.serializers import BodyJson
+lazy from esb.admin.store.message_queries import HeldKind
 
 _NEEDS_PAYLOADS = "this needs the right to see payloads: payloads = true in [user.NAME]"
 Form = Literal["original", "failing", "release"]
@@ -55,7 +57,7 @@ Form = Literal["original", "failing", "release"]
     help="Print one line of JSON for each item, with all details and the complete body.",
 )
 def export_held(
-    file: Path | None, as_json: bool, output: str, form: Form, unmask: str | None, kind: str, **selection: Any
+    file: Path | None, as_json: bool, output: str, form: Form, unmask: str | None, kind: HeldKind, **selection: Any
 ) -> None:
     """Export the bodies of items. One body goes to standard output or a file, and several go into a folder. If a
     body has hidden values, add --unmask."""
@@ -142,40 +144,36 @@ class EditedFolder(TypedDict):
 @config_option
 @json_option
 def edit_held(
-    body: str, reason: str | None, seen: str | None, file: Path | None, as_json: bool, kind: str, **selection: Any
+    body: str, reason: str | None, seen: str | None, file: Path | None, as_json: bool, kind: HeldKind, **selection: Any
 ) -> None:
     """Correct an item: replace its body with a file. esb keeps the original. To correct several items, pass
     the folder that `export --as release -o FOLDER` has written."""
     require_selection(selection)
-    fields = {"reason": reason, "seen": seen}
+
+    def edit(name: str, data: bytes, other: bool) -> Edited:
+        body = base64.b64encode(data).decode()
+        request = EditRequest(kind=kind, id=name, body=body, reason=reason or "", seen=seen, other=other)
+        return call_api(file, dead_letter_commands.edit_held, request)
+
     response: Edited | EditedFolder
     if Path(body).is_dir():
-        response = _edit_all(file, kind, selection, Path(body), fields)
+        items = read_dead_letters(file, kind, selection, whole=False)
+        response = _edit_all(items, Path(body), partial(edit, other=True))
     elif is_single_id(selection):
         with click.open_file(body, "rb") as stream:
-            response = _edit_one(file, kind, selection["names"][0], stream.read(), fields)
+            response = edit(selection["names"][0], stream.read(), other=False)
     else:
         raise click.UsageError("several items need a folder with one file per ID")
     print_with_next(response, as_json, _print_edited)
 
 
-def _edit_one(
-    file: Path | None, kind: str, name: str, data: bytes, fields: Mapping[str, str | None], *, other: bool = False
-) -> Edited:
-    """Replaces the body of one item. With `other` an item that already has this body is left alone."""
-    request = {"kind": kind, "id": name, "body": base64.b64encode(data).decode(), **fields, "other": other}
-    return call_api(file, dead_letter_commands.edit_held, cast(EditRequest, request))
-
-
-def _edit_all(
-    file: Path | None, kind: str, selection: Mapping[str, Any], folder: Path, fields: Mapping[str, str | None]
-) -> EditedFolder:
+def _edit_all(items: Iterable[HeldDetails], folder: Path, edit: Callable[[str, bytes], Edited]) -> EditedFolder:
     """Replaces the bodies that differ from their files in the folder."""
     counts: EditedFolder = {"edited": 0, "unchanged": 0, "absent": 0, "warnings": [], "next": "esb held list"}
-    for item in read_dead_letters(file, kind, selection, whole=False):
+    for item in items:
         path = folder / item["id"]
         if path.is_file():
-            response = _edit_one(file, kind, item["id"], path.read_bytes(), fields, other=True)
+            response = edit(item["id"], path.read_bytes())
             counts["edited" if response["edited"] else "unchanged"] += 1
             counts["warnings"] += response.get("warnings", ())
         else:

@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import batched
 from pathlib import Path
-from typing import Any, cast
+from typing import Any, Unpack
 
 import click
 
@@ -17,8 +17,14 @@ from esb.cli.output import CommandError, print_next, print_response
 from esb.cli.terminal import print_line
 lazy from esb.admin.held.dead_letter_commands import discard_held, show_held
 lazy from esb.admin.held.dead_letter_details import HeldDetails
-lazy from esb.admin.request_types import DiscardRequest, HeldDetailsRequest
+lazy from esb.admin.request_types import (
+    ChangeFilters,
+    DiscardRequest,
+    Filters,
+    HeldDetailsRequest,
+)
 lazy from esb.admin.serializers import WithLater
+lazy from esb.admin.store.message_queries import HeldKind
 
 selection_options = combine_options(
     click.argument("names", metavar="[ID]...", nargs=-1),
@@ -48,30 +54,21 @@ _PAGE_SIZE = 100
 _PAGE_SIZE_WITH_BODIES = 5
 
 
-def selection_fields(
-    names: Sequence[str],
-    group: str | None,
-    everything: bool,
-    since: str | None,
-    until: str | None,
-    route: str | None,
-    target: str | None,
-) -> dict[str, Any]:
+def selection_fields(names: Sequence[str], everything: bool, **filters: Unpack[Filters]) -> Filters:
     """The selection as fields of a request. The name of a group may be given in the place of an id."""
-    ids = list(names)
-    if len(ids) == 1 and "/" in ids[0] and not group:
-        group = ids.pop()
-    return {"ids": ids or None, "group": group, "since": since, "until": until, "route": route, "target": target}
+    if len(names) == 1 and "/" in names[0] and not filters.get("group"):
+        return {**filters, "group": names[0]}
+    return {**filters, "ids": list(names)} if names else filters
 
 
-def change_fields(seen: str | None, **which: Any) -> dict[str, Any]:
+def change_fields(seen: str | None, **which: Any) -> ChangeFilters:
     """Returns the selection as fields of a request that changes held items. A route or a target alone selects all its
     items.
     """
     request = selection_fields(**which)
-    is_narrow = request["ids"] or request["group"] or request["since"] or request["until"]
-    alone = not is_narrow and bool(request["route"] or request["target"])
-    return {**request, "seen": seen, "all": True if which["everything"] or alone else None}
+    is_narrow = request.get("ids") or request.get("group") or request.get("since") or request.get("until")
+    alone = not is_narrow and bool(request.get("route") or request.get("target"))
+    return {**request, "seen": seen, "all": which["everything"] or alone}
 
 
 def require_selection(which: Mapping[str, Any]) -> None:
@@ -86,32 +83,27 @@ def is_single_id(which: Mapping[str, Any]) -> bool:
 
 
 def read_dead_letters(
-    file: Path | None, kind: str, which: Mapping[str, Any], *, whole: bool, unmask: str | None = None
+    file: Path | None, kind: HeldKind, which: Mapping[str, Any], *, whole: bool, unmask: str | None = None
 ) -> Iterator[HeldDetails]:
     """Every selected item with all its details, read page by page. `whole` includes the whole bodies; `unmask`, which
     is a reason, shows hidden values."""
-    request = {"kind": kind, "body": "1" if whole else None, "unmask": unmask, **selection_fields(**which)}
-    ids = request.pop("ids")
-    batches = batched(ids, _IDS_PER_REQUEST, strict=False) if ids else [None]
-    for some_ids in batches:
-        after: str | None = None
+    request = HeldDetailsRequest(kind=kind, unmask=unmask, limit=_PAGE_SIZE, **selection_fields(**which))
+    if whole:
+        request |= {"body": "1", "limit": _PAGE_SIZE_WITH_BODIES}
+    batches = batched(request.get("ids", ()), _IDS_PER_REQUEST, strict=False)
+    pages = [HeldDetailsRequest({**request, "ids": list(ids)}) for ids in batches] or [request]
+    for page in pages:
         while True:
-            page = {
-                **request,
-                "ids": some_ids,
-                "limit": _PAGE_SIZE_WITH_BODIES if whole else _PAGE_SIZE,
-                "after": after,
-            }
-            response = call_api(file, show_held, cast(HeldDetailsRequest, page))
+            response = call_api(file, show_held, page)
             yield from response["letters"]
-            after = response["after"]
-            if after is None:
+            if response["after"] is None:
                 break
+            page["after"] = response["after"]
 
 
-def run_discard(file: Path | None, as_json: bool, request: dict[str, Any]) -> None:
+def run_discard(file: Path | None, as_json: bool, request: DiscardRequest) -> None:
     """Discards the selected items and prints their number. Ends with 1 when the named ones are not there."""
-    response = call_api(file, discard_held, cast(DiscardRequest, request))
+    response = call_api(file, discard_held, request)
     print_response(response, as_json, lambda result: print_line(f"{result['discarded']} discarded"))
     check_later(response)
     if not response["discarded"] and (request.get("ids") or request.get("group")):

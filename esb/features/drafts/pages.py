@@ -1,6 +1,6 @@
 """The pages of drafts: their list, the editor of the configuration's text, and the plan of a draft."""
 
-from typing import Any, Final, cast
+from typing import Any, Final
 
 from aiohttp import web
 
@@ -29,13 +29,10 @@ from esb.features.page.waiting_update import after_change
 HOME: Final = "/ui/drafts"
 
 
-async def _read_seen(page_request: PageRequest) -> dict[str, Any]:
+async def _read_seen(page_request: PageRequest) -> RevisionRequest:
     """Returns the draft's ID from the URL, and from the form the revision that the person has seen."""
     revision = (await page_request.form()).get("revision", "")[:9]
-    return {
-        "draft": page_request.request.match_info.get("id"),
-        "revision": int(revision) if revision.isdecimal() else 0,
-    }
+    return {"draft": page_request.request.match_info["id"], "revision": int(revision) if revision.isdecimal() else 0}
 
 
 async def list_drafts(page_request: PageRequest) -> web.Response:
@@ -57,8 +54,9 @@ async def save_text(page_request: PageRequest) -> web.Response:
     """Saves the editor's text, and redirects to the page of the pressed button unless the text has errors."""
     form = await page_request.form()
     seen = await _read_seen(page_request)
+    text: Any = form.get("text")  # the endpoint refuses a form without it
     try:
-        await page_request.post(editing.save_text, cast(SaveRequest, {**seen, "text": form.get("text")}))
+        await page_request.post(editing.save_text, SaveRequest(**seen, text=text))
     except Refused as error:
         return await _show_unsaved(page_request, form.get("text", ""), error)
     draft = seen["draft"]
@@ -83,8 +81,8 @@ async def _act(
     """Posts the draft to an endpoint, and redirects with the notice `done` or with the refusal."""
     seen = await _read_seen(page_request)
     try:
-        reason = (await page_request.form()).get("reason")
-        await page_request.post(handler, cast(RevisionRequest, {**seen, "reason": reason}))
+        reason = (await page_request.form()).get("reason", "")
+        await page_request.post(handler, RevisionRequest({**seen, "reason": reason}))
     except Refused as error:
         return page_request.redirect(url(HOME, seen["draft"]), describe_refusal("Not done", error))
     return page_request.redirect(address or url(HOME, seen["draft"]), ActionNotice("ok", done))
@@ -135,11 +133,9 @@ def _no_command(*words: str) -> str:
 async def apply(page_request: PageRequest) -> web.Response:
     form, moves, fields = await read_plan_form(page_request)
     seen = await _read_seen(page_request)
+    request = DraftApplyRequest(**seen, **fields, probe="probe" in form, break_glass="break_glass" in form)
     try:
-        response = await page_request.post(
-            apply_draft,
-            cast(DraftApplyRequest, {**seen, **fields, "probe": "probe" in form, "break_glass": "break_glass" in form}),
-        )
+        response = await page_request.post(apply_draft, request)
     except Refused as error:
         return page_request.redirect(
             url(HOME, seen["draft"], "plan", move=moves), describe_refusal("Not applied", error)
@@ -156,7 +152,7 @@ async def sign(page_request: PageRequest) -> web.Response:
     form, moves, fields = await read_plan_form(page_request)
     try:
         response = await page_request.post(
-            approve_plan, cast(ApproveRequest, {**fields, "key": form.get("key", ""), "wanted": form.get("wanted")})
+            approve_plan, ApproveRequest(**fields, key=form.get("key", ""), wanted=form.get("wanted"))
         )
         notice = ActionNotice("ok", f"The plan is signed by {', '.join(response['signed'])}.")
     except Refused as error:

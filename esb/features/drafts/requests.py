@@ -2,7 +2,7 @@
 
 from typing import Required
 
-from esb.admin.request_types import ActingUser, PlanRequest, PlaygroundRequest
+from esb.admin.request_types import ActingUser, PlanRequest, PlaygroundRequest, SeenPlan
 
 
 class DraftRequest(ActingUser):
@@ -38,10 +38,8 @@ class DraftMessage(DraftRequest, PlaygroundRequest):
     """A request to try a message on a draft in the playground."""
 
 
-class DraftApplyRequest(RevisionRequest, total=False):
+class DraftApplyRequest(RevisionRequest, SeenPlan, total=False):
     """A request to apply a draft. `plan` is the hash of the plan that the caller has seen."""
 
-    plan: Required[str]
-    moved: dict[str, str]
     break_glass: bool
     probe: bool

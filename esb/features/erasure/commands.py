@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Final, cast
+from typing import Final
 from uuid import uuid4
 
 import click
@@ -183,8 +183,8 @@ def erase(
         raise CommandError(f"C810 nothing is erased: {reason}", 1)
     if not yes:
         _confirm(found)
-    request = {"subject": subject, "receipt": uuid4().hex[:12], "reason": reason, "accept": list(accept)}
-    erased = call_api(file, erase_subject, cast(EraseRequest, {**request, "links": found["links"]}))
+    request = SearchRequest(subject=subject, receipt=uuid4().hex[:12], reason=reason, accept=list(accept))
+    erased = call_api(file, erase_subject, EraseRequest(**request, links=found["links"]))
     proof = _finish_search(file, request, erased)
     receipt: ErasureReceipt = {**erased, **proof}
     missing: list[str] = list(
@@ -205,14 +205,13 @@ def erase(
         raise CommandError(f"C812 not complete: the value is left, or a place was not searched. {advice}", 1)
 
 
-def _finish_search(file: Path | None, request: Mapping[str, object], last: Proof) -> Proof:
+def _finish_search(file: Path | None, request: SearchRequest, last: Proof) -> Proof:
     """Repeats the request until the search for what is left has ended, and returns the result. A large store needs
     several requests.
     """
     while not last["is_searched"]:
         print_line("the messages are erased. The search for what is left goes on", err=True)
-        response = call_api(file, search_subject, cast(SearchRequest, request))
-        last = response
+        last = call_api(file, search_subject, request)
     return last
 
 

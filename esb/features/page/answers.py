@@ -2,14 +2,13 @@
 
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Final, cast
+from typing import Final
 
 from msgspec.structs import replace
 
 from esb.admin.held.dead_letter_commands import HeldList, list_held
 from esb.admin.monitoring.part_activity import LastAnswer, show_last_answer
 from esb.admin.request_parsing import WITHHELD
-from esb.admin.request_types import HeldListRequest, LastAnswerRequest
 from esb.features.page.page_request import PageRequest, Refused
 from esb.features.page.problems import PageProblem, ResponseExcerpt
 
@@ -30,16 +29,14 @@ async def with_answers(page_request: PageRequest, problems: Sequence[PageProblem
 
 
 async def _read_answer(page_request: PageRequest, problem: PageProblem) -> ResponseExcerpt | None:
-    if not problem.cause:
-        return None
     response: HeldList | LastAnswer
-    if "group" in problem.cause:
-        response = held = await page_request.get(
-            list_held, cast(HeldListRequest, {**problem.cause, "answers": "1", "limit": 1})
-        )
+    if problem.held_group:
+        response = held = await page_request.get(list_held, problem.held_group)
         text = next((group.get("answer", "") for group in held["groups"]), "")
-    else:
-        response = last = await page_request.get(show_last_answer, cast(LastAnswerRequest, problem.cause))
+    elif problem.attempts:
+        response = last = await page_request.get(show_last_answer, problem.attempts)
         text = next((attempt["answer"] for attempt in last["failed_attempts"]), "")
+    else:
+        return None
     is_shown = page_request.principal.sees_payloads or response.get(WITHHELD) is False
     return ResponseExcerpt(text if is_shown else "") if text else None

@@ -34,6 +34,7 @@ from esb.admin.request_types import (
     Limited,
     PlanRequest,
     RollbackRequest,
+    SeenPlan,
 )
 from esb.admin.serializers import NodeList
 from esb.features.page.formats import format_count
@@ -114,7 +115,7 @@ def render_plan(
     )
 
 
-async def read_plan_form(page_request: PageRequest) -> tuple[Mapping[str, str], list[str], dict[str, Any]]:
+async def read_plan_form(page_request: PageRequest) -> tuple[Mapping[str, str], list[str], SeenPlan]:
     """Reads a posted plan form. Returns the form, its moves of waiting deliveries, and the parameters for the endpoint.
     Raises BadRequest.
     """
@@ -141,16 +142,15 @@ def describe_refusal(what: str, error: Refused) -> ActionNotice:
 async def apply(page_request: PageRequest) -> web.Response:
     """Applies the plan that the posted form names, and shows the result."""
     form, moves, fields = await read_plan_form(page_request)
-    probe = "probe" in form
-    break_glass = "break_glass" in form
     reason = fields["reason"]
+    request = ApplyRequest(plan=fields["plan"], moved=fields["moved"], reason=reason)
+    request |= {"probe": "probe" in form, "break_glass": "break_glass" in form}
     try:
-        response = await page_request.post(
-            apply_plan, cast(ApplyRequest, {**fields, "probe": probe, "break_glass": break_glass})
-        )
+        response = await page_request.post(apply_plan, request)
     except Refused as error:
         return page_request.redirect(url("/ui/config/plan", move=moves), describe_refusal("Not applied", error))
-    options = ["--probe" if probe else "", reason and ("--break-glass" if break_glass else "--why"), reason]
+    why = "--break-glass" if request["break_glass"] else "--why"
+    options = ["--probe" if request["probe"] else "", reason and why, reason]
     line = command("apply", fields["plan"][:12], *_move_words(moves), *options)
     return await _finish_change(page_request, response, line)
 
@@ -159,7 +159,7 @@ async def approve(page_request: PageRequest) -> web.Response:
     """Signs the plan that the posted form names, and goes back to it."""
     form, moves, fields = await read_plan_form(page_request)
     try:
-        response = await page_request.post(approve_plan, cast(ApproveRequest, {**fields, "key": form.get("key", "")}))
+        response = await page_request.post(approve_plan, ApproveRequest(**fields, key=form.get("key", ""), wanted=None))
     except Refused as error:
         notice = describe_refusal("Not signed", error)
     else:

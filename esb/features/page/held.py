@@ -1,7 +1,7 @@
 """The list of held items, grouped by cause, and the forms that send or discard them."""
 
 from collections.abc import Sequence
-from typing import Any, Literal, cast
+from typing import Any, Literal
 
 from aiohttp import web
 from msgspec.structs import replace
@@ -17,7 +17,13 @@ from esb.admin.held.dead_letter_commands import (
     waive_rule,
 )
 from esb.admin.request_parsing import BadRequest
-from esb.admin.request_types import DiscardRequest, HeldListRequest, ReleaseRequest, WaiveRequest
+from esb.admin.request_types import (
+    ChangeFilters,
+    DiscardRequest,
+    HeldListRequest,
+    ReleaseRequest,
+    WaiveRequest,
+)
 from esb.admin.serializers import GroupJson, WithLater
 from esb.admin.store.message_queries import QUEUE_OF_STATE
 from esb.features.page.formats import format_count
@@ -33,7 +39,7 @@ async def show_held(page_request: PageRequest) -> web.Response:
     """Shows the selected held items, grouped by cause and one by one, with their actions."""
     selection = await read_selection(page_request)
     found = await page_request.get(
-        list_held, cast(HeldListRequest, {**selection.parameters, "limit": MAX_SHOWN, "answers": "1"})
+        list_held, HeldListRequest(kind=selection.kind, **selection.filters, limit=MAX_SHOWN, answers="1")
     )
     is_filtered = bool(selection.fields) or selection.kind != "held"
     everything = await page_request.get(list_held, HeldListRequest(kind="held", limit=1)) if is_filtered else found
@@ -80,13 +86,12 @@ async def release_selection(page_request: PageRequest, selection: HeldSelection)
     else to the list.
     """
     form = await page_request.form()
-    writes = (await page_request.form_lists()).get("writes")
-    choice = form.get("choice") or None
-    fields = {**_change(selection), "choice": choice, "writes": writes, "keep_newer": not form.get("overwrite")}
-    fields["configuration"] = form.get("configuration")
-    found = await page_request.post(
-        release_held, cast(ReleaseRequest, {**fields, "reason": form.get("reason", "").strip()})
-    )
+    choice: Any = form.get("choice") or None  # the endpoint checks it
+    request = ReleaseRequest(kind=selection.kind, **_change(selection), choice=choice)
+    request["writes"] = (await page_request.form_lists()).get("writes")
+    request |= {"configuration": form.get("configuration"), "keep_newer": not form.get("overwrite")}
+    request["reason"] = form.get("reason", "").strip()
+    found = await page_request.post(release_held, request)
     command = selection.command("release") + (f" --{choice}" if choice else "")
     undecided = [item["id"] for item in found.get("undecided", ())]
     return _report_release(page_request, selection, found, undecided, command)
@@ -96,7 +101,9 @@ async def discard(page_request: PageRequest) -> web.Response:
     """Discards the items that the posted form selects, and goes back to the list."""
     selection = await read_selection(page_request)
     reason = (await page_request.form()).get("reason", "").strip()
-    found = await page_request.post(discard_held, cast(DiscardRequest, {**_change(selection), "reason": reason}))
+    found = await page_request.post(
+        discard_held, DiscardRequest(kind=selection.kind, **_change(selection), reason=reason)
+    )
     done = ActionNotice("ok", f"{format_count(found['discarded'], 'item')} discarded.")
     notice = done if found["discarded"] else _describe_none("discarded", found)
     return page_request.redirect("/ui/held", _with_gaps(notice, found))
@@ -111,23 +118,13 @@ async def send_selection_anyway(page_request: PageRequest, selection: HeldSelect
     into the journal.
     """
     form = await page_request.form()
-    if not form.get("reason", "").strip():
+    reason = form.get("reason", "").strip()
+    if not reason:
         raise BadRequest("sending anyway needs a reason")
     if not form.get("rule"):
         return await release_selection(page_request, selection)
-    fields = {name: value for name, value in _change(selection).items() if name != "kind"}
-    found = await page_request.post(
-        waive_rule,
-        cast(
-            WaiveRequest,
-            {
-                **fields,
-                "rule": form["rule"],
-                "keep_newer": not form.get("overwrite"),
-                "reason": form.get("reason", "").strip(),
-            },
-        ),
-    )
+    request = WaiveRequest(**_change(selection), rule=form["rule"], keep_newer=not form.get("overwrite"), reason=reason)
+    found = await page_request.post(waive_rule, request)
     return _report_release(page_request, selection, found)
 
 
@@ -157,13 +154,13 @@ def _report_release(
     return page_request.redirect(address, _with_gaps(notice, found))
 
 
-def _change(selection: HeldSelection) -> dict[str, Any]:
+def _change(selection: HeldSelection) -> ChangeFilters:
     """Returns the parameters of an action on the selected items. Raises BadRequest for an empty selection: each form of
     the page names its items, at least by the mark of its list.
     """
     if not selection.fields:
         raise BadRequest("the form selects nothing. Open the list of held items again")
-    return {**selection.parameters, "seen": selection.seen, "all": True}
+    return {**selection.filters, "seen": selection.seen, "all": True}
 
 
 def _describe_none(done: str, found: WithLater) -> ActionNotice:

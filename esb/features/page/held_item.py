@@ -2,7 +2,7 @@
 
 import base64
 from collections.abc import Mapping, Sequence
-from typing import cast
+from typing import Unpack
 
 from aiohttp import web
 from msgspec import Struct
@@ -14,7 +14,7 @@ from esb.admin.held.dead_letter_details import HeldDetails
 from esb.admin.held.row_editing import BadRow, find_bad_row
 from esb.admin.held.wrong_values import WrongValue, find_wrong_value
 from esb.admin.request_parsing import BadRequest, parse_kind
-from esb.admin.request_types import EditRequest, FixRequest, HeldDetailsRequest
+from esb.admin.request_types import EditRequest, FixRequest, HeldDetailsRequest, UnmaskFields
 from esb.admin.serializers import BodyJson, WithSeen, body_bytes
 from esb.admin.store.message_queries import HeldKind
 from esb.features.page.held import release_selection, send_selection_anyway
@@ -159,7 +159,11 @@ def _item_of(page_request: PageRequest) -> tuple[HeldKind, str]:
 
 
 async def _render(
-    page_request: PageRequest, *, refusal: Refused | None = None, typed: Editor | None = None, **unmasking: str | None
+    page_request: PageRequest,
+    *,
+    refusal: Refused | None = None,
+    typed: Editor | None = None,
+    **unmasking: Unpack[UnmaskFields],
 ) -> web.Response:
     kind, name = _item_of(page_request)
     letter, shown = await _read_letter(page_request, unmasking)
@@ -190,9 +194,7 @@ async def _render(
     )
 
 
-async def _read_letter(
-    page_request: PageRequest, unmasking: Mapping[str, str | None]
-) -> tuple[HeldDetails | None, WithSeen]:
+async def _read_letter(page_request: PageRequest, unmasking: UnmaskFields) -> tuple[HeldDetails | None, WithSeen]:
     """Reads the held item in the address, with its whole body if that is small enough for the form. Returns it, or None
     if it is not held, and the mark of that moment.
     """
@@ -201,13 +203,9 @@ async def _read_letter(
     letters = shown["letters"]
     body = release_body(letters[0]) if letters else None
     if body is not None and (unmasking or body.get("cut")):
-        whole = "1" if body["size"] <= MAX_EDITED_BYTES else None
-        ids = [letters[0]["id"]]
-        letters = (
-            await page_request.get(
-                show_held, cast(HeldDetailsRequest, {"kind": kind, "ids": ids, "body": whole, **unmasking})
-            )
-        )["letters"]
+        request = HeldDetailsRequest(kind=kind, ids=[letters[0]["id"]], **unmasking)
+        request["body"] = "1" if body["size"] <= MAX_EDITED_BYTES else None
+        letters = (await page_request.get(show_held, request))["letters"]
     return letters[0] if letters else None, shown
 
 

@@ -1,7 +1,7 @@
 """The actions that a page offers for some held items. `esb.admin.held.actions` decides which can work."""
 
 from collections.abc import Sequence
-from typing import Final, cast
+from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -10,6 +10,7 @@ from esb.admin.held.actions import OVERWRITING_HOLDS, HeldAction, list_actions
 from esb.admin.held.dead_letter_commands import HeldRow, list_held
 from esb.admin.request_types import HeldListRequest
 from esb.admin.serializers import GroupJson, HeldItemJson, WithSeen
+from esb.admin.store.message_queries import HeldKind
 from esb.features.page.held_selection import HeldSelection
 from esb.features.page.page_part import Correction, list_parts
 from esb.features.page.page_request import PageRequest
@@ -102,7 +103,7 @@ async def offer_causes(
 
 
 async def offer_items(
-    page_request: PageRequest, kind: str, items: Sequence[HeldItemJson], shown: WithSeen
+    page_request: PageRequest, kind: HeldKind, items: Sequence[HeldItemJson], shown: WithSeen
 ) -> OfferedActions:
     """Builds the action buttons for exactly these held items, as the response `shown` has them."""
     ids = [item["id"] for item in items]
@@ -116,7 +117,7 @@ async def needs_consent(page_request: PageRequest, selection: HeldSelection, *, 
     A newer value at the target is guarded in any case.
     """
     found = await page_request.get(
-        list_held, cast(HeldListRequest, {**selection.parameters, "limit": MAX_SHOWN, "answers": "1"})
+        list_held, HeldListRequest(kind=selection.kind, **selection.filters, limit=MAX_SHOWN, answers="1")
     )
     members: list[GroupJson | HeldRow] = [*found["groups"], *found["deliveries"], *found["messages"]]
     doubted = [item for item in members if item.get("hold") == "doubted" and item["target"]]

@@ -2,13 +2,15 @@
 
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, tzinfo
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.request_parsing import parse_kind, selection_command
+from esb.admin.request_types import Filters
 from esb.admin.serializers import GroupJson, WithSeen
+from esb.admin.store.message_queries import HeldKind
 from esb.features.page.page_request import PageRequest
 from esb.features.page.rendering import url
 from esb.features.page.time_fields import as_local, with_offset
@@ -19,13 +21,13 @@ TITLES: Final = {"held": "Held", "dead": "Dead letters", "quarantine": "Quaranti
 class HeldSelection(Struct, frozen=True):
     """A queue or all queues, and the fields that select in it, named as in the API."""
 
-    kind: str
+    kind: HeldKind
     fields: Mapping[str, Any]
 
     @property
-    def parameters(self) -> dict[str, Any]:
-        """The selection for an endpoint that reads."""
-        return {"kind": self.kind, **self.with_fields(seen=None).fields}
+    def filters(self) -> Filters:
+        """The fields for an endpoint that reads."""
+        return cast(Filters, self.with_fields(seen=None).fields)
 
     @property
     def seen(self) -> str | None:
@@ -43,7 +45,7 @@ class HeldSelection(Struct, frozen=True):
 
     def command(self, verb: str) -> str:
         """Returns the `esb` command that applies this verb to the same items."""
-        return selection_command({**self.parameters, "seen": self.seen}, verb)
+        return selection_command({"kind": self.kind, **self.fields}, verb)
 
     def with_fields(self, **more: Any) -> HeldSelection:
         return replace(self, fields={name: value for name, value in {**self.fields, **more}.items() if value})

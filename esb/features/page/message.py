@@ -21,7 +21,7 @@ from esb.admin.messages.next_steps import class_of_code
 from esb.admin.messages.search import SEARCH_STATES, search_messages
 from esb.admin.messages.step_view import MAX_BODY_CHARS, MessageExplanation
 from esb.admin.monitoring.status import read_status
-from esb.admin.request_types import ExplainRequest, MessageRequest, SearchRequest, TraceRequest
+from esb.admin.request_types import ExplainRequest, MessageRequest, SearchRequest, TraceRequest, UnmaskFields
 from esb.admin.store.message_queries import QUEUE_OF_STATE
 from esb.features.page.held_offers import offer_messages
 from esb.features.page.page_part import list_parts, read_held_notices
@@ -109,16 +109,11 @@ async def show_unmasked(page_request: PageRequest) -> web.Response:
         )
 
 
-async def _render(page_request: PageRequest, unmask: Mapping[str, str | None]) -> web.Response:
+async def _render(page_request: PageRequest, unmask: UnmaskFields) -> web.Response:
     name = page_request.request.match_info["id"]
+    request = MessageRequest(id=name, body="1", cut=MAX_BODY_CHARS, **unmask)
     try:
-        message = cast(
-            MessageWithBody,
-            await page_request.get(
-                message_view.show_message,
-                cast(MessageRequest, {"id": name, "body": "1", "cut": MAX_BODY_CHARS, **unmask}),
-            ),
-        )
+        message = cast(MessageWithBody, await page_request.get(message_view.show_message, request))
     except Refused as error:
         if error.status != 404:
             raise
@@ -174,7 +169,7 @@ def _list_followers(uid: str, journeys: Sequence[TracedMessage]) -> list[TracedM
 
 
 async def _explain(
-    page_request: PageRequest, message: MessageWithBody, unmask: Mapping[str, str | None]
+    page_request: PageRequest, message: MessageWithBody, unmask: UnmaskFields
 ) -> tuple[MessageExplanation | None, str, bool]:
     """Runs the steps of a message again, and returns the explanation with the output of each step. If they are not run,
     returns None, the reason, and whether the person can ask for it.
@@ -187,14 +182,9 @@ async def _explain(
         reason = _why_only_on_request(message)
         if reason:
             return None, reason, True
+    request = ExplainRequest(id=message["id"], steps="1", **unmask)
     try:
-        return (
-            await page_request.get(
-                explain_message, cast(ExplainRequest, {"id": message["id"], "steps": "1", **unmask})
-            ),
-            "",
-            False,
-        )
+        return await page_request.get(explain_message, request), "", False
     except Refused as error:
         return None, f"The steps cannot run again: {error}.", False
 

@@ -10,6 +10,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.monitoring.incidents import SEVERITIES, Incident, list_incidents, route_of
+from esb.admin.request_parsing import parse_kind
+from esb.admin.request_types import HeldListRequest, LastAnswerRequest
 from esb.features.page.formats import format_count
 from esb.features.page.remedies import Remedy, list_remedies
 from esb.features.page.rendering import command, url
@@ -47,7 +49,7 @@ class ResponseExcerpt(Struct, frozen=True):
 class PageProblem(Struct, frozen=True, kw_only=True):
     """A problem of the bus, as the page shows it. `routes` are the affected entries of the status. `messages` is the
     number of messages that it holds up, `impact` says that in words. `page` is the text and the address of the link to
-    its details. `cause` selects the failed attempts or the held items whose `answer` explains it. `parts` are the
+    its details. `attempts` or `held_group` selects the items whose `answer` explains it. `parts` are the
     components that fail with a connection. `held` counts the held items of each route. `summary` is the reason without
     commands, or the title of held items. `position_key` is the key of a source's position that needs a reset.
     """
@@ -64,7 +66,8 @@ class PageProblem(Struct, frozen=True, kw_only=True):
     advice: str = ""
     messages: int = 0
     impact: str = ""
-    cause: Mapping[str, str] = {}
+    attempts: LastAnswerRequest | None = None
+    held_group: HeldListRequest | None = None
     answer: ResponseExcerpt | None = None
     parts: tuple[str, ...] = ()
     held: Mapping[str, int] = {}
@@ -231,19 +234,20 @@ def _with_target(problem: PageProblem, target: TargetStatus) -> PageProblem:
     waiting = target["waiting"]
     in_turn = target.get("in_turn", 0)
     counts = [(waiting, "delivery waits", "deliveries wait"), (in_turn, "waits for its turn", "wait for their turn")]
-    cause = {"target": target["name"]}
+    attempts = LastAnswerRequest(target=target["name"])
     if halt is not None and (problem.severity == "paused" or halt["why"] == problem.reason):
-        cause = cause if halt["kind"] in ("bus", "probed") else {}
+        is_explained = halt["kind"] in ("bus", "probed")
         advice = "" if halt["do"] == problem.command else halt["do"]
     else:
         is_of_retries = problem.severity == "failing" or problem.reason == target.get("failing")
-        cause = {**cause, "retried": "1"} if target.get("failing") and is_of_retries else {}
+        is_explained = bool(target.get("failing")) and is_of_retries
+        attempts["retried"] = "1"
         advice = _RETRY_ADVICE if target.get("failing") and not target.get("works") else ""
     return replace(
         problem,
         since=problem.since or (target["oldest"] if target.get("failing") else None),
         advice=advice,
-        cause=cause,
+        attempts=attempts if is_explained else None,
         messages=waiting + in_turn,
         impact=", and ".join(format_count(*item) for item in counts if item[0]) or "Nothing waits",
     )
@@ -258,10 +262,10 @@ def _with_held(
     largest = max(groups, key=lambda group: group["count"])
     by_route = group_pairs((group["route"], group["count"]) for group in groups)
     others = f" (and {format_count(len(groups) - 1, 'other cause')})" if groups[1:] else ""
-    cause = {"kind": largest["kind"], "group": largest["group"], "route": largest["route"], "target": name}
+    group = HeldListRequest(kind=parse_kind(largest), group=largest["group"], route=largest["route"], target=name)
     return replace(
         problem,
-        cause=cause if scope == "target" else {},
+        held_group={**group, "answers": "1", "limit": 1} if scope == "target" else None,
         title=f"{scope.capitalize()} {name} has {format_count(count, 'held item')}",
         reason=largest["reason"] + others,
         summary=largest.get("title", largest["reason"]) + others,

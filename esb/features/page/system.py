@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Sequence
-from typing import Final, cast
+from typing import Any, Final
 
 from aiohttp import web
 
@@ -65,9 +65,9 @@ async def show_audit(page_request: PageRequest) -> web.Response:
     typed = {name: query.get(name, "").strip() for name in _FLAGS}
     filters = {**typed, **{name: with_offset(typed[name], zone) for name in ("since", "until")}}
     before = query.get("before", "")
-    found = await page_request.get(
-        list_actions, cast(JournalRequest, {**filters, "until": before or filters["until"], "limit": PAGE_ROWS + 1})
-    )
+    request = JournalRequest(who=filters["who"], what=filters["what"], q=filters["q"], limit=PAGE_ROWS + 1)
+    request |= {"since": filters["since"], "until": before or filters["until"]}
+    found = await page_request.get(list_actions, request)
     actions = found["actions"][:PAGE_ROWS]
     rest = found["actions"][PAGE_ROWS:]
     # Times are given to the millisecond and `until` is exclusive: a row may be on two pages, but is never left out.
@@ -107,8 +107,8 @@ async def show_system(page_request: PageRequest) -> web.Response:
 
 async def show_log(page_request: PageRequest) -> web.Response:
     """Shows the recent lines of the log, filtered by level and text."""
-    level = page_request.request.query.get("level", "")
+    level: Any = page_request.request.query.get("level", "")  # the endpoint checks it
     text = page_request.request.query.get("q", "").strip()
-    found = await page_request.get(list_log_lines, cast(LogRequest, {"level": level, "limit": MAX_LINES}))
+    found = await page_request.get(list_log_lines, LogRequest(level=level, limit=MAX_LINES))
     lines = [item for item in found["log"] if text.casefold() in f"{item['logger']} {item['text']}".casefold()]
     return page_request.render("log.html", found=found, lines=lines, level=level, text=text)

@@ -2,7 +2,7 @@
 
 import secrets
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final, cast
@@ -74,13 +74,17 @@ def has_interrupted(config: BusConfig | Path | None) -> bool:
     return False
 
 
-def close_interrupted(file: Path | None, fields: Mapping[str, object]) -> None:
+def make_start_request(selection: Mapping[str, object], ids: Sequence[str]) -> StartReplayRequest:
+    """The request for a new replay of these items, which the options of a command have selected."""
+    request = cast(StartReplayRequest, {name: value for name, value in selection.items() if name != "first_time"})
+    return {**request, "name": secrets.token_hex(6), "ids": list(ids), "all": not request.get("ids")}
+
+
+def close_interrupted(file: Path | None, request: StartReplayRequest) -> None:
     """Clears an interrupted replay from the status, by starting a replay without items in its place."""
     if has_interrupted(file):
         with suppress(CommandError):
-            call_api(
-                file, start_replay, cast(StartReplayRequest, {**fields, "name": secrets.token_hex(6)}), local=False
-            )
+            call_api(file, start_replay, request, local=False)
 
 
 def follow_replay(config: BusConfig, name: str) -> ReplayJson:

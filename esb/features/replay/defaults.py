@@ -1,6 +1,5 @@
 """The defaults of a replay, and the deliveries that can be sent again. The bus, the page and commands share them."""
 
-import os
 import re
 from collections.abc import Mapping
 from typing import Any
@@ -34,11 +33,6 @@ class ReplayOptions(Struct, frozen=True):
         taken = {name: given.pop(name) for name in cls.__struct_fields__ if name in given}
         taken["through"] = taken["through"] or "now"
         return cls(**taken)
-
-    def start_fields(self) -> dict[str, Any]:
-        """The fields that start a replay under a new name."""
-        fields = {"name": os.urandom(6).hex(), "rate": self.rate, "wait": self.wait, "reason": self.why}
-        return {**fields, "keep_newer": False if self.overwrite else None}
 
 
 def list_repeatable(message: Mapping[str, Any]) -> dict[str, str]:

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from esb.admin.api.merge_rules import gaps_of
 from esb.admin.repair.commands import KEEPING_EDITS
-from esb.admin.request_parsing import parse_integer
+from esb.admin.request_parsing import parse_integer, parse_kind
 from esb.admin.request_types import Named
 from esb.features.page.held_offers import needs_consent
 from esb.features.page.held_selection import TITLES, HeldSelection, read_selection
@@ -72,10 +72,11 @@ async def _render_dry_run(
     Each view gives its form a new name, under which the replay starts only once.
     """
     through = given.get("through") or KEEPING_EDITS
-    pair_by = given.get("pair_by") or "nothing"
+    pair_by: Any = given.get("pair_by") or "nothing"  # the endpoint checks it
     rest_of = given.get("rest_of", "")
-    fields = {**selection.parameters, "through": through, "pair_by": pair_by, "rest_of": rest_of}
-    found = await page_request.get(preview_replay, cast(PreviewRequest, {**fields, "limit": MAX_SHOWN}))
+    request = PreviewRequest(kind=selection.kind, **selection.filters, limit=MAX_SHOWN)
+    request |= {"through": through, "pair_by": pair_by, "rest_of": rest_of}
+    found = await page_request.get(preview_replay, request)
     has_only_stored = found["counts"].keys() == {"untried"} and not found.get("unpaired")
     if not given.get("through") and has_only_stored:  # such as a whole list, or a tap's copy
         return await _render_dry_run(page_request, selection, {**given, "through": "sent"}, refusal)
@@ -119,20 +120,12 @@ async def start(page_request: PageRequest) -> web.Response:
             page_request, selection, form, Refused(400, {"title": "sending anyway needs a reason"})
         )
     is_filter = bool(selection.fields) and "ids" not in selection.fields
+    request = cast(StartReplayRequest, {**selection.filters, **fields})
+    request |= {"kind": selection.kind, "seen": selection.seen, "all": is_filter}
+    if form.get("overwrite"):
+        request["keep_newer"] = False
     try:
-        found = await page_request.post(
-            start_replay,
-            cast(
-                StartReplayRequest,
-                {
-                    **selection.parameters,
-                    **fields,
-                    "seen": selection.seen,
-                    "all": is_filter,
-                    "keep_newer": False if form.get("overwrite") else None,
-                },
-            ),
-        )
+        found = await page_request.post(start_replay, request)
     except Refused as error:
         return await _render_dry_run(page_request, selection, form, error)
     missing = "; ".join(
@@ -167,7 +160,7 @@ async def list_replays(page_request: PageRequest) -> web.Response:
 async def show_replay(page_request: PageRequest) -> web.Response:
     run = await page_request.get(handlers.show_replay, Named(name=page_request.request.match_info["name"]))
     is_of_list = run["kind"] in TITLES and "lookup" not in run["selection"]
-    selection = HeldSelection(run["kind"], run["selection"]) if is_of_list else None
+    selection = HeldSelection(parse_kind(run), run["selection"]) if is_of_list else None
     return page_request.render("replay/progress.html", run=run, selection=selection, rest=_find_rest(run))
 
 

@@ -45,7 +45,7 @@ from esb.engine.store.parts.registry import read_uids
 from esb.engine.store.reader import StoreReader, open_reader
 from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import ConfigError, StoreError
-from esb.features.replay.commands import close_interrupted, follow_replay, print_progress
+from esb.features.replay.commands import close_interrupted, follow_replay, make_start_request, print_progress
 from esb.features.replay.defaults import DEFAULT_RATE, MISSING_HINT, NO_IDS, ReplayOptions
 from esb.features.replay.trials import (
     VERDICT_WORDS,
@@ -73,7 +73,7 @@ lazy from esb.cli.changes.plan import silence_logging
 lazy from esb.cli.changes.running_config import open_planned_config, open_running_config
 lazy from esb.cli.offline_store import read_other_nodes
 lazy from esb.features.replay.handlers import ReplayJson, ReplayPreview, ReplayStarted, preview_replay, start_replay
-lazy from esb.features.replay.requests import PreviewRequest, StartReplayRequest
+lazy from esb.features.replay.requests import PreviewRequest
 
 BATCH_SIZE = 50
 """Deliveries in one request."""
@@ -123,7 +123,7 @@ def run_replay(
     trials, unstored, others, warnings, names = _try_deliveries(file, request, options.through)
     only_changed = bool(request.get("changed"))
     if only_changed and not (options.diff or others) and all(item.verdict == "same" for item in trials):
-        close_interrupted(file, {**request, "ids": NO_IDS, "all": not request.get("ids"), "first_time": None})
+        close_interrupted(file, make_start_request(request, NO_IDS))
     if not trials:
         nodes = ", ".join(others)
         hint: str = f" on this node. Run the same command on the other nodes of the group: {nodes}" if others else ""
@@ -364,20 +364,14 @@ def _send(
     """Lets the bus replay exactly the items that were planned here, and waits for the end. Also returns the count of
     those that have changed since.
     """
-    fields = {
-        **request,
-        **options.start_fields(),
-        "ids": [item.id for item in items],
-        "all": not request.get("ids"),
-        "total": str(len(items)),
-        "through": options.through,
-        "first_time": None,
-    }
+    fields = make_start_request(request, [item.id for item in items])
+    fields |= {"total": str(len(items)), "through": options.through, "keep_newer": not options.overwrite}
+    fields |= {"rate": options.rate, "wait": options.wait, "reason": options.why}
     config, _ = load_reachable_config(file)
     selected = 0
     later: WithLater = {}
     if items:
-        started = call_api(config, start_replay, cast(StartReplayRequest, fields), local=False)
+        started = call_api(config, start_replay, fields, local=False)
         selected = started["selected"]
         later = count_later(started.get("later", 0))
         for warning in _list_risks(started):

@@ -39,7 +39,8 @@ from esb.features.replay.defaults import DEFAULT_RATE, DEFAULT_WAIT, MISSING_HIN
 lazy from esb.admin.messages.message_trace import trace_message
 lazy from esb.admin.monitoring.status import read_status
 lazy from esb.admin.request_parsing import selection_command
-lazy from esb.admin.request_types import TraceRequest
+lazy from esb.admin.request_types import ReleaseRequest, TraceRequest
+lazy from esb.admin.store.message_queries import HeldKind
 lazy from esb.features.replay.again.command import run_again
 lazy from esb.features.replay.planned_commands import run_replay
 lazy from esb.features.replay.requests import SendAgainRequest
@@ -243,7 +244,7 @@ def replay_held(
     file: Path | None,
     as_json: bool,
     delivered: bool,
-    kind: str,
+    kind: HeldKind,
     seen: str | None,
     rest_of: str | None,
     **selection: Any,
@@ -272,8 +273,8 @@ def replay_held(
         command = selection_command(request, "replay")
         run_replay(file, {**request, "seen": seen}, options, as_json, command)
         return
-    request = {"kind": kind, **change_fields(seen, **selection), "delivered": delivered or None}
-    run_release(file, as_json, {**request, "choice": choice, "reason": options.why or None}, options.overwrite)
+    release = ReleaseRequest(kind=kind, **change_fields(seen, **selection), delivered=delivered, choice=choice)
+    run_release(file, as_json, {**release, "reason": options.why or ""}, options.overwrite)
 
 
 def list_verbs(group: str) -> list[click.Command]:

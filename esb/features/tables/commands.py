@@ -6,7 +6,7 @@ import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import redirect_stdout, suppress
 from pathlib import Path
-from typing import Any, BinaryIO, Final, cast
+from typing import Any, BinaryIO, Final, Unpack
 
 import click
 
@@ -40,6 +40,7 @@ lazy from esb.features.tables.requests import (
     ReplayAffectedRequest,
     ReviewRequest,
     RowsRequest,
+    SubmitRequest,
     UndoRequest,
 )
 lazy from esb.features.tables.responses import (
@@ -87,12 +88,12 @@ def _suggest(*words: object) -> None:
     print_next({"next": shlex.join(["esb", "tables", *map(str, words)])})
 
 
-def _name_draft(file: Path | None, draft: str, revision: int | None) -> dict[str, Any]:
-    """The fields that name a draft: with the given revision, or else with its present one."""
+def _find_revision(file: Path | None, draft: str, revision: int | None) -> int:
+    """The given revision of a draft, or else its present one. Ends with 1 if there is no such draft."""
     for table in _call(file, list_tables)["tables"]:
         for item in table["drafts"]:
             if item["id"] == draft:
-                return {"draft": draft, "revision": item["revision"] if revision is None else revision}
+                return item["revision"] if revision is None else revision
     raise CommandError(f'there is no draft "{draft}". To list the drafts: esb tables', 1)
 
 
@@ -111,9 +112,9 @@ def _report_edit(edited: Edited, as_json: bool) -> None:
 @click.option("--only", type=click.Choice(["changed", "errors"]), help="Only these rows of the draft.")
 @click.option("--offset", type=click.IntRange(0), help="Skip this number of rows.")
 @click.option("--limit", type=click.IntRange(1), default=100, help="The maximum number of rows (default 100).")
-def show(words: Sequence[str], file: Path | None, as_json: bool, **fields: Any) -> None:
+def show(words: Sequence[str], file: Path | None, as_json: bool, **request: Unpack[RowsRequest]) -> None:
     """Show the rows that have all WORDS, and how often each was used."""
-    response = _call(file, show_rows, cast(RowsRequest, {"q": " ".join(words), **fields}))
+    response = _call(file, show_rows, RowsRequest({**request, "q": " ".join(words)}))
     print_response(response, as_json, output.print_rows)
 
 
@@ -138,15 +139,12 @@ def _save(content: bytes, path: Path) -> str:
 @click.argument("table")
 @click.argument("path", type=click.Path(dir_okay=False, path_type=Path))
 @_draft_option
-def download(path: Path, file: Path | None, as_json: bool, **fields: Any) -> None:
+def download(path: Path, file: Path | None, as_json: bool, **request: Unpack[DownloadRequest]) -> None:
     """Write a table for a spreadsheet: as a workbook if PATH ends with .xlsx, else as CSV."""
     if path.exists():
         raise CommandError(f"{path} exists. Remove it, or name another file", 1)
-    found = _call(
-        file,
-        download_table,
-        cast(DownloadRequest, {"format": "xlsx" if path.suffix.lower() == ".xlsx" else "csv", **fields}),
-    )
+    request["format"] = "xlsx" if path.suffix.lower() == ".xlsx" else "csv"
+    found = _call(file, download_table, request)
     print_response({"files": [_save(base64.b64decode(found["content"]), path)]}, as_json, print_paths)
 
 
@@ -217,10 +215,15 @@ def _parse_edit(cells: Sequence[str], row: int | None, before: int | None, op: s
 @_revision_option
 def edit(table: str, draft: str | None, revision: int | None, file: Path | None, as_json: bool, **change: Any) -> None:
     """Change one row in a draft. CELLS are COLUMN=TEXT. Without --row, the row with this key is changed or added."""
-    edits = [_parse_edit(**change)]
-    basis = _name_draft(file, draft, revision) if draft else {}
-    response = _call(file, edit_table, cast(EditRequest, {"table": table, "edits": edits, **basis}))
-    _report_edit(response, as_json)
+    _edit_draft(file, as_json, EditRequest(table=table, edits=[_parse_edit(**change)]), draft, revision)
+
+
+def _edit_draft(
+    file: Path | None, as_json: bool, request: EditRequest, draft: str | None, revision: int | None
+) -> None:
+    if draft:
+        request |= {"draft": draft, "revision": _find_revision(file, draft, revision)}
+    _report_edit(_call(file, edit_table, request), as_json)
 
 
 @_subcommand("upload plants.csv plants.xlsx")
@@ -229,10 +232,8 @@ def edit(table: str, draft: str | None, revision: int | None, file: Path | None,
 @click.option("--draft", help="Replace the rows of this draft, and make no new one.")
 def upload(table: str, path: BinaryIO, draft: str | None, file: Path | None, as_json: bool) -> None:
     """Make a draft with all rows of a CSV file or a workbook."""
-    basis = _name_draft(file, draft, None) if draft else {}
     content = base64.b64encode(path.read()).decode()
-    response = _call(file, edit_table, cast(EditRequest, {"table": table, "upload": content, **basis}))
-    _report_edit(response, as_json)
+    _edit_draft(file, as_json, EditRequest(table=table, upload=content), draft, None)
 
 
 def _stop_if_blocked(found: Review) -> None:
@@ -246,14 +247,14 @@ def _stop_if_blocked(found: Review) -> None:
 @click.argument("draft")
 @click.option("--last", type=click.IntRange(0), help="The number of recent messages to test.")
 @click.option("--limit", type=click.IntRange(1), help="The maximum number of changed rows to show.")
-def review(draft: str, file: Path | None, as_json: bool, **fields: Any) -> None:
+def review(file: Path | None, as_json: bool, **request: Unpack[ReviewRequest]) -> None:
     """Show the changed cells of a draft, its conflicts, and its effect on recent messages."""
-    found = _call(file, review_draft, cast(ReviewRequest, {"draft": draft, **fields}))
+    found = _call(file, review_draft, request)
     print_response(found, as_json, output.print_review)
     _stop_if_blocked(found)
     if found["draft"]["state"] != "scheduled":
         verb = "apply" if found["draft"]["state"] == "open" else "approve"
-        _suggest(verb, draft, "--revision", found["draft"]["revision"], "--why", "REASON")
+        _suggest(verb, request["draft"], "--revision", found["draft"]["revision"], "--why", "REASON")
 
 
 def _confirm(file: Path | None, draft: str, revision: int | None, question: str) -> int:
@@ -270,20 +271,18 @@ def _confirm(file: Path | None, draft: str, revision: int | None, question: str)
 
 def _decide(
     verb: str,
-    handler: Handler[Any, TableOutcome],
+    handler: Handler[SubmitRequest, TableOutcome],
     *,
     file: Path | None,
     as_json: bool,
-    draft: str,
-    revision: int | None,
     yes: bool = True,
-    **fields: Any,
+    **request: Unpack[SubmitRequest],
 ) -> None:
     """Posts an action such as apply or reject for a draft, and prints the outcome. Asks first unless `yes`."""
     if not yes:
-        revision = _confirm(file, draft, revision, f"{verb.capitalize()} this change?")
-    outcome = _call(file, handler, _name_draft(file, draft, revision) | fields)
-    _report_outcome(file, outcome, as_json)
+        request["revision"] = _confirm(file, request["draft"], request["revision"], f"{verb.capitalize()} this change?")
+    request["revision"] = _find_revision(file, request["draft"], request["revision"])
+    _report_outcome(file, _call(file, handler, request), as_json)
 
 
 def _report_outcome(file: Path | None, outcome: TableOutcome, as_json: bool) -> None:
@@ -342,18 +341,18 @@ def discard(**options: Any) -> None:
 @click.option("--prefer", type=click.Choice(["draft", "other"]), help="The side that wins each clash.")
 @click.option("--against", help="Refuse if the table has changed again since the review that printed this value.")
 @_revision_option
-def merge(draft: str, revision: int | None, file: Path | None, as_json: bool, **fields: Any) -> None:
+def merge(file: Path | None, as_json: bool, **request: Unpack[MergeRequest]) -> None:
     """Combine a draft with the changes that were applied, or made in the file, since it began."""
-    response = _call(file, merge_draft, cast(MergeRequest, {**fields, **_name_draft(file, draft, revision)}))
-    _report_edit(response, as_json)
+    request["revision"] = _find_revision(file, request["draft"], request["revision"])
+    _report_edit(_call(file, merge_draft, request), as_json)
 
 
 @_subcommand("history plants.csv")
 @click.argument("table")
 @click.option("--limit", type=click.IntRange(1), help="The maximum number of changes to list.")
-def history(file: Path | None, as_json: bool, **fields: Any) -> None:
+def history(file: Path | None, as_json: bool, **request: Unpack[HistoryRequest]) -> None:
     """List the changes of a table, with who edited and who approved."""
-    response = _call(file, show_history, cast(HistoryRequest, fields))
+    response = _call(file, show_history, request)
     print_response(response, as_json, output.print_history)
     if response["table"]["undecided"]:
         _suggest("restore", response["table"]["name"])
@@ -364,10 +363,9 @@ def history(file: Path | None, as_json: bool, **fields: Any) -> None:
 @click.argument("change")
 @click.option("--key", help="Undo only the row with this key.")
 @click.option("--column", help="Undo only the cells of this column.")
-def undo(file: Path | None, as_json: bool, **fields: Any) -> None:
+def undo(file: Path | None, as_json: bool, **request: Unpack[UndoRequest]) -> None:
     """Make a draft that undoes a change in the history."""
-    response = _call(file, undo_change, cast(UndoRequest, fields))
-    _report_edit(response, as_json)
+    _report_edit(_call(file, undo_change, request), as_json)
 
 
 _deployment_option = click.option(
@@ -381,9 +379,9 @@ _deployment_option = click.option(
 @click.argument("table")
 @_deployment_option
 @_reason_option
-def restore(file: Path | None, as_json: bool, **fields: Any) -> None:
+def restore(file: Path | None, as_json: bool, **request: Unpack[DecisionRequest]) -> None:
     """Restore the edits that a deployed file lacks. The other rows of the file stay."""
-    outcome = _call(file, restore_changes, cast(DecisionRequest, fields))
+    outcome = _call(file, restore_changes, request)
     _report_outcome(file, outcome, as_json)
 
 
@@ -391,17 +389,19 @@ def restore(file: Path | None, as_json: bool, **fields: Any) -> None:
 @click.argument("table")
 @_deployment_option
 @_reason_option
-def accept(file: Path | None, as_json: bool, **fields: Any) -> None:
+def accept(file: Path | None, as_json: bool, **request: Unpack[DecisionRequest]) -> None:
     """Accept a deployed file, and give up the edits that it lacks."""
-    outcome = _call(file, accept_file, cast(DecisionRequest, fields))
+    outcome = _call(file, accept_file, request)
     _report_outcome(file, outcome, as_json)
 
 
-def _follow_up(verb: str, file: Path | None, as_json: bool, dry_run: bool, reason: str | None, **fields: Any) -> None:
+def _follow_up(
+    verb: str, file: Path | None, as_json: bool, dry_run: bool, **request: Unpack[ReplayAffectedRequest]
+) -> None:
     """Updates or replays the undelivered messages that a change of a table alters, or only counts them."""
     if dry_run:
-        table = fields["table"]
-        change = fields["change"]
+        table = request["table"]
+        change = request["change"]
         response = _call(file, show_affected, AffectedRequest(table=table, change=change))
         print_response(response, as_json, output.print_affected)
         if not as_json and (response["held"] if verb == "replay" else response["outdated"]):
@@ -409,7 +409,7 @@ def _follow_up(verb: str, file: Path | None, as_json: bool, dry_run: bool, reaso
             _suggest(verb, table, change, "--configuration", response["configuration"][:12], *seen)
     else:
         handler = replay_affected if verb == "replay" else update_affected
-        finished: Finished = _call(file, handler, cast(ReplayAffectedRequest, {**fields, "reason": reason}))
+        finished: Finished = _call(file, handler, request)
         print_response(finished, as_json, output.print_finished)
         check_later(finished)
 

@@ -6,7 +6,7 @@ They also show the draft's review, and apply, approve, reject, merge or discard 
 import base64
 from collections.abc import Mapping
 from functools import partial
-from typing import Any, Final, Literal, cast
+from typing import Any, Final, Literal
 
 import msgspec
 from aiohttp import web
@@ -51,10 +51,12 @@ def parse_field(form: Mapping[str, str], name: str, kind: Any) -> Any:
         raise BadRequest(f"the form's {name} is not readable") from None
 
 
-def _basis_of(form: Mapping[str, str]) -> dict[str, Any]:
+def _read_basis(page_request: PageRequest, form: Mapping[str, str]) -> EditRequest:
     """Returns the request fields that name what a form has edited: the table's version, and a draft's revision."""
-    draft = {"draft": form["draft"], "revision": parse_field(form, "revision", int)} if form.get("draft") else {}
-    return {"version": form.get("version") or None, **draft}
+    basis = EditRequest(table=table_of(page_request), version=form.get("version") or None)
+    if form.get("draft"):
+        basis |= {"draft": form["draft"], "revision": parse_field(form, "revision", int)}
+    return basis
 
 
 def find_own_draft(page_request: PageRequest, table: TableJson) -> DraftJson | None:
@@ -113,13 +115,8 @@ async def save_cells(page_request: PageRequest) -> web.Response:
     form = await page_request.form()
     edits = parse_field(form, "edits", list[dict[str, Any]])
     try:
-        edited = await page_request.post(
-            edit_table,
-            cast(
-                EditRequest,
-                {"table": table_of(page_request), **_basis_of(form), "edits": edits, "onto": form.get("onto")},
-            ),
-        )
+        request: EditRequest = {**_read_basis(page_request, form), "edits": edits, "onto": form.get("onto")}
+        edited = await page_request.post(edit_table, request)
     except Refused as error:
         return web.json_response({"title": str(error)}, status=error.status)
     return web.json_response(edited)
@@ -148,7 +145,7 @@ async def upload(page_request: PageRequest) -> web.Response:
     content = base64.b64encode(file.content).decode()
     try:
         edited = await page_request.post(
-            edit_table, cast(EditRequest, {"table": table_of(page_request), **_basis_of(form), "upload": content})
+            edit_table, EditRequest({**_read_basis(page_request, form), "upload": content})
         )
     except Refused as error:
         return page_request.redirect(table_url(page_request), refusal_notice(f"{file.filename} was not taken", error))
@@ -170,10 +167,11 @@ async def add_row(page_request: PageRequest) -> web.Response:
     cells = {column["name"]: UNKNOWN_CELL for column in found["columns"] if column["is_condition"]} | cells
     has_key = all(column["name"] in cells for column in found["columns"] if column["is_key"])
     table = found["table"]
-    edit = {"op": "put" if has_key else "insert", "cells": cells}
+    request = EditRequest(table=table["name"], edits=[{"op": "put" if has_key else "insert", "cells": cells}])
     own = find_own_draft(page_request, table)
-    basis = {"draft": own["id"], "revision": own["revision"]} if own else {}
-    edited = await page_request.post(edit_table, cast(EditRequest, {"table": table["name"], **basis, "edits": [edit]}))
+    if own:
+        request |= {"draft": own["id"], "revision": own["revision"]}
+    edited = await page_request.post(edit_table, request)
     text = "Fill in the new row. Its messages are released when the change is applied."
     if any(column["is_condition"] for column in found["columns"]):
         text += " The row matches only these exact values. Empty a condition to match any value."

@@ -64,9 +64,9 @@ async def edit_table(control: ControlBus, request: EditRequest) -> Edited:
         draft, content = await _open_basis(control, request, table)
         if "upload" in request:
             draft, content = await _take_upload(control, table, draft, request)
-        content, inserted = await asyncio.to_thread(edit_rows, table, content, request.get("edits", ()))
+        content, inserted = await asyncio.to_thread(edit_rows, table, content, request.get("edits") or ())
         edited = await save_rows(control, request, table, draft, content)
-    written = cells_of_edits(table, request.get("edits", ()))
+    written = cells_of_edits(table, request.get("edits") or ())
     readings = await asyncio.to_thread(read_cells, table, content.rows, written)
     return {**edited, "inserted": inserted, "readings": readings}
 
@@ -112,7 +112,7 @@ async def _merge_edits(control: ControlBus, request: EditRequest, table: Table, 
     """
     draft = next((item for item in await read_drafts(control) if item.id == request["draft"]), None)
     content = _unchanged(table, table.rows) if draft is None else await read_rows(control, table, draft)
-    edited, _ = await asyncio.to_thread(edit_rows, table, seen, request["edits"])
+    edited, _ = await asyncio.to_thread(edit_rows, table, seen, request["edits"] or ())
     merged = await asyncio.to_thread(merge_rows, table, seen.rows, edited.rows, content.rows)
     if request.get("onto") != (table.version if draft is None else str(draft.revision)):
         clashes = "".join(f"; {describe_clash(clash, 'yours'):.300}" for clash in merged.clashes[:MAX_NAMED_CLASHES])

@@ -3,7 +3,7 @@
 import base64
 import json
 from collections.abc import Sequence
-from typing import Final, Literal, cast
+from typing import Any, Final, Literal, Unpack
 from urllib.parse import quote
 
 from aiohttp import web
@@ -68,19 +68,20 @@ def refusal_notice(what: str, error: Refused) -> ActionNotice:
 async def read_rows(page_request: PageRequest, draft: str = "", limit: int = ROWS_OF_PAGE) -> tuple[Rows, Paging]:
     """Fetches the table rows for the search and the page in the URL, from that page's first row on. Raises Refused."""
     query = page_request.request.query
-    fields = {"table": table_of(page_request), "draft": draft, "q": query.get("q"), "only": draft and query.get("only")}
+    only: Any = draft and query.get("only")  # the endpoint checks it
+    request = RowsRequest(table=table_of(page_request), draft=draft, q=query.get("q", ""), only=only, limit=limit)
     wanted = parse_paging(query.get("rows", ""), MAX_LINES, ROWS_OF_PAGE)
-    found = await page_request.get(show_rows, cast(RowsRequest, {**fields, "offset": wanted.start, "limit": limit}))
+    found = await page_request.get(show_rows, RowsRequest({**request, "offset": wanted.start}))
     paging = parse_paging(str(wanted.number), found["found"], ROWS_OF_PAGE)
     if paging.number != wanted.number:
-        found = await page_request.get(show_rows, cast(RowsRequest, {**fields, "offset": paging.start, "limit": limit}))
+        found = await page_request.get(show_rows, RowsRequest({**request, "offset": paging.start}))
     return found, paging
 
 
-async def read_missing_rows(page_request: PageRequest, **selection: str) -> list[MissingRow]:
+async def read_missing_rows(page_request: PageRequest, **selection: Unpack[MissingRequest]) -> list[MissingRow]:
     """Returns the rows that held messages lack, or [] on a refusal, so that the page is still shown."""
     try:
-        return list((await page_request.get(list_missing, cast(MissingRequest, selection)))["missing"])
+        return list((await page_request.get(list_missing, selection))["missing"])
     except Refused:
         return []
 

@@ -49,11 +49,11 @@ class EditRequest(TableRequest, total=False):
     """
 
     draft: str
-    revision: int
-    version: str
-    onto: str
+    revision: int | None
+    version: str | None
+    onto: str | None
     upload: Base64
-    edits: list[dict[str, object]]
+    edits: list[dict[str, object]] | None
 
 
 class NamingCaller(ActingUser, Withholding):

@@ -1,6 +1,7 @@
 """`esb messages replay --process-again`: prints the preview, asks, and follows the run."""
 
 import os
+import secrets
 import shlex
 from collections.abc import Mapping, Sequence
 from datetime import datetime
@@ -37,7 +38,7 @@ lazy from esb.admin.messages.message_view import list_messages
 lazy from esb.admin.request_types import MessagesRequest
 lazy from esb.features.replay.again.handlers import preview_again, process_again
 lazy from esb.features.replay.handlers import ReplayJson
-lazy from esb.features.replay.requests import ProcessAgainRequest
+lazy from esb.features.replay.requests import ProcessAgainRequest, ResendChanged
 
 MAX_SHOWN: Final = 20
 MAX_IN_JSON: Final = 10_000
@@ -149,9 +150,9 @@ def is_start_needed(config: BusConfig, preview: AgainPreview) -> bool:
     return bool(preview["ready"]) or (not gaps_of(preview).get("absent") and has_interrupted(config))
 
 
-def bind_to_preview(preview: AgainPreview) -> dict[str, Any]:
-    """The fields by which a replay sends what this preview has listed, and nothing else."""
-    return {"last": preview["last"], "configuration": preview["configuration"], "total": str(preview["ready"])}
+def bind_to_preview(request: ResendChanged, preview: AgainPreview) -> None:
+    """Adds the fields by which a replay sends what this preview has listed, and nothing else."""
+    request.update({"last": preview["last"], "configuration": preview["configuration"], "total": str(preview["ready"])})
 
 
 def _send(
@@ -162,8 +163,10 @@ def _send(
         return None
     if preview["ready"] and os.isatty(0) and not click.confirm("Send what is different or missing?", err=True):
         raise CommandError("nothing was sent", 1)
-    fields = {**selection, **bind_to_preview(preview), **options.start_fields()}
-    started = call_api(config, process_again, cast(ProcessAgainRequest, fields), local=False)
+    request = cast(ProcessAgainRequest, {**selection, "name": secrets.token_hex(6)})
+    request |= {"rate": options.rate, "wait": options.wait, "reason": options.why, "keep_newer": not options.overwrite}
+    bind_to_preview(request, preview)
+    started = call_api(config, process_again, request, local=False)
     return follow_replay(config, started["name"]) if preview["ready"] else None
 
 
