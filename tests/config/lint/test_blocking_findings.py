@@ -30,6 +30,7 @@ TRIED_WITH_THEIR_SUBJECT = {
     "W841",
     "W850",
     "W993",
+    "W995",
 }
 SECRETS = '[secrets]\nstore = "env:STORE"\nhook = "env:HOOK"\n'
 PARTNERS = '[auth.partners]\nusers = { acme = "secret:hook" }\n'
