@@ -1,7 +1,8 @@
 """Finds the work that a message has passed on to its parts, its group or another route."""
 
 import sqlite3
-from typing import Final
+from collections.abc import Iterator
+from typing import Final, NamedTuple
 
 from esb.engine.store.outbox.facts import IS_TO_RECIPIENT
 from esb.engine.store.outbox.rows import HELD_STATES
@@ -23,12 +24,26 @@ WHERE id <> :top AND state IN ('open', 'expired')"""
 _PASSED_ON: Final = f"""SELECT 1 FROM message m WHERE m.id = ? AND (m.state IN ('split', 'gathered')
 OR (m.state = 'done' AND EXISTS (SELECT 1 FROM message WHERE parent = m.id AND made = 'route')
 AND NOT EXISTS (SELECT 1 FROM delivery WHERE message = m.id AND {IS_TO_RECIPIENT})))"""
-_ENDS: Final = f"""{WITH_SUCCESSORS} SELECT max(down.state IN {HELD_STATES}), max(down.state = 'open'),
+_UNTIL_GROUPS: Final = """WITH RECURSIVE down (id, is_part) AS (SELECT :top, :is_part
+UNION ALL SELECT m.id, down.is_part OR m.made = 'part' FROM message m JOIN down ON m.parent = down.id
+WHERE m.made IN ('part', 'route'))"""
+_ENDS: Final = f"""{_UNTIL_GROUPS} SELECT max(m.state IN {HELD_STATES}), max(m.state = 'open'),
 max(coalesce(d.round, 0) = 0
-  AND ('expired' IN (down.state, d.state) OR (down.made <> 'part' AND 'discarded' IN (m.cause, d.cause)))),
+  AND ('expired' IN (m.state, d.state) OR (NOT down.is_part AND 'discarded' IN (m.cause, d.cause)))),
 max(d.state IS 'delivered' OR EXISTS (SELECT 1 FROM message WHERE parent = down.id AND made = 'event'))
 FROM down JOIN message m ON m.id = down.id
 LEFT JOIN delivery d ON d.message = down.id AND d.{IS_TO_RECIPIENT}"""
+_GROUPS: Final = f"""{_UNTIL_GROUPS} SELECT gathered_into FROM down JOIN message USING (id) WHERE gathered_into <> ''
+UNION SELECT m.uid FROM down JOIN message m ON m.parent = down.id WHERE m.made = 'gathered'"""
+
+
+class _Ends(NamedTuple):
+    """Whether any of some messages is held, is open, was given up, and has reached a recipient."""
+
+    is_held: bool = False
+    is_open: bool = False
+    is_given_up: bool = False
+    has_arrived: bool = False
 
 
 def read_whole_outcome(db: sqlite3.Connection, row: int, state: str) -> WholeOutcome:
@@ -38,14 +53,26 @@ def read_whole_outcome(db: sqlite3.Connection, row: int, state: str) -> WholeOut
     """
     if state == "open":
         return "open"
-    if state == "gathered":
-        uid = select_value(db, "SELECT gathered_into FROM message WHERE id = ?", (row,))
-        group = db.execute(f"SELECT id, state FROM message WHERE id = {ROW_OF_UID}", (uid,)).fetchone()
-        return "open" if group is None else read_whole_outcome(db, *group)
-    is_held, is_open, is_given_up, has_arrived = db.execute(_ENDS, {"top": row}).fetchone()
-    if is_held or is_open:
-        return "held" if is_held else "open"
-    return "delivered" if has_arrived and not is_given_up else "undelivered"
+    ends = _Ends._make(map(any, zip(*_list_ends(db, row, is_part=False), strict=True)))
+    if ends.is_held or ends.is_open:
+        return "held" if ends.is_held else "open"
+    return "delivered" if ends.has_arrived and not ends.is_given_up else "undelivered"
+
+
+def _list_ends(db: sqlite3.Connection, row: int, *, is_part: bool) -> Iterator[_Ends]:
+    """Yields the ends of a message with its parts and later routes, and those of each group that they have joined.
+
+    The parent of a group may be another message. One of several groups counts as a part.
+    """
+    values = {"top": row, "is_part": is_part}
+    yield _Ends._make(db.execute(_ENDS, values).fetchone())
+    groups = db.execute(_GROUPS, values).fetchall()
+    for (uid,) in groups:
+        group = select_value(db, f"SELECT id FROM message WHERE id = {ROW_OF_UID}", (uid,))
+        if group is None:
+            yield _Ends(is_open=True)
+        else:
+            yield from _list_ends(db, group, is_part=is_part or len(groups) > 1)
 
 
 def has_joined_group(db: sqlite3.Connection, row: int) -> bool:

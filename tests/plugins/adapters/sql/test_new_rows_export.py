@@ -156,6 +156,68 @@ async def test_the_rows_of_a_discarded_file_go_into_the_next(db: Server, tmp_pat
         assert (bus.targets["out"].bodies, marks(db)) == ([FIRST], "111")
 
 
+SPLIT = '{ read = "csv" }, { split = "rows" }'
+WRITE = '{ write = "json" }'
+BY_KEY = '{ gather = "{body.id}", until = { count = "1", max_age = "1h" } }'
+AS_ONE = '{ gather = "all", until = { count = "3", max_age = "1h" } }'
+NEXT = 'to = ["route:next"]\n[route.next]\nfrom = { route = true }\n'
+OUT = 'to = ["out"]'
+ROUTES = {
+    "gathered by key": (f"do = [{SPLIT}, {BY_KEY}, {WRITE}]\n{OUT}", 3),
+    "only counted": (f'do = [{SPLIT[:-2]}, keep = "undelivered" }}, {WRITE}]\n{OUT}', 3),
+    "gathered later": (f'do = [{SPLIT}, {WRITE}]\n{NEXT}do = [{{ read = "json" }}, {AS_ONE}, {WRITE}]\n{OUT}', 1),
+    "joined again": (f'do = [{SPLIT}, {{ gather = "split" }}, {WRITE}]\n{OUT}', 1),
+}
+
+
+@pytest.mark.soak(ci_step=1)
+@pytest.mark.parametrize("name", ROUTES)
+async def test_rows_are_marked_whichever_way_they_take(db: Server, tmp_path: Path, name: str) -> None:
+    route, count = ROUTES[name]
+    async with started(db, tmp_path, CONFIG.replace(OUT, route)) as bus:
+        await run_now(bus)
+        await wait_for_end(bus)
+        db.run("INSERT INTO t (id, note) VALUES (4, 'd'), (5, 'e'), (6, 'f')")
+        await run_now(bus)
+        await wait_for_end(bus)
+        assert (len(bus.targets["out"].bodies), marks(db)) == (2 * count, "111111")
+
+
+async def test_rows_are_marked_in_a_group_that_also_has_other_messages(db: Server, tmp_path: Path) -> None:
+    route = ROUTES["gathered later"][0].replace('count = "3"', 'count = "5"')
+    other = '\n[route.other]\nfrom = { memory = "other" }\nto = ["route:next"]'
+    async with started(db, tmp_path, CONFIG.replace(OUT, route + other)) as bus:
+        await bus.send("other", "{}")
+        await run_now(bus)
+        await wait_for_problem(bus, "is not delivered yet")
+        await bus.send("other", "{}")
+        await wait_for_end(bus)
+        assert (len(bus.targets["out"].bodies), marks(db)) == (1, "111")
+
+
+@pytest.mark.parametrize(
+    ("route", "answers", "marked"),
+    [
+        (f"do = [{SPLIT}, {WRITE}]\n{NEXT}{OUT}", ("400", "ok"), "111"),
+        (ROUTES["gathered by key"][0], ("400", "ok"), "111"),
+        (ROUTES["gathered later"][0], ("400",), "000"),
+        (ROUTES["joined again"][0].replace('"out"]', '"out", "copy"]\n[target.copy]\nmemory = "c"'), ("400",), "000"),
+    ],
+    ids=["a row in a later route", "one of three groups", "the only group", "the joined file for one target"],
+)
+async def test_a_discarded_row_does_not_bring_the_delivered_ones_again(
+    db: Server, tmp_path: Path, route: str, answers: tuple[str, ...], marked: str
+) -> None:
+    async with started(db, tmp_path, CONFIG.replace(OUT, route)) as bus:
+        bus.targets["out"].answer(*answers)
+        await run_now(bus)
+        await wait_for_problem(bus, "is held")
+        await bus.settled()
+        await discard_held(control(bus), ALL)
+        await wait_for_end(bus)
+        assert marks(db) == marked
+
+
 @pytest.mark.soak(ci_step=1)
 @pytest.mark.parametrize(
     ("step", "call"), [("_save", 2), ("_save", 3), ("_save", 4), ("_mark_page", 1), ("_mark_page", 2), ("finish", 0)]
