@@ -38,6 +38,7 @@ def with_holds(trace: bytes | None, earlier: bytes | None) -> bytes | None:
 
 
 def add_note(db: sqlite3.Connection, row: int, note: str) -> None:
-    """Adds a note to the decision log of a message."""
+    """Adds a note to the decision log of a message, unless it has that note."""
     log: Mapping[str, Any] = unpack_values(select_value(db, "SELECT trace FROM message WHERE id = ?", (row,)))
-    db.execute(_SAVE, (pack({**log, "notes": [*log.get("notes", ()), note]}), row))
+    if note not in log.get("notes", ()):
+        db.execute(_SAVE, (pack({**log, "notes": [*log.get("notes", ()), note]}), row))

@@ -10,6 +10,7 @@ from support.api_bus import api_bus
 
 from esb import Conflict
 from esb.config.loader import load_with_problems
+from esb.engine.store.outbox.rows import unpack_values
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import open_harness, write_config
 
@@ -100,6 +101,18 @@ async def test_the_retry_of_each_sender_is_a_duplicate_and_its_next_event_is_non
     async with api_bus(tmp_path, config(*routes)) as bus:
         for at, (header, _, requests) in enumerate(SENDERS):
             assert await outcomes(bus, header, requests, f"r{at}") == [False, True, False], (at, header)
+
+
+@pytest.mark.slow
+async def test_the_first_message_notes_once_that_a_repeat_had_another_body(tmp_path):
+    trees = [{"event": "e1", "state": state} for state in ("open", "open", "paid", "sent")]
+    async with api_bus(tmp_path, config(route(OWN, ', id = "body.event"'))) as bus:
+        counts = []
+        for tree in trees:
+            await outcomes(bus, OWN, [(tree, {})])
+            [(trace,)] = await bus.bus.store.query(lambda db: db.execute("SELECT trace FROM message").fetchall())
+            counts.append(str(unpack_values(trace).get("notes")).count("another body"))
+    assert counts == [0, 0, 1, 1]
 
 
 @pytest.mark.slow
