@@ -186,6 +186,14 @@ async def test_rows_that_may_be_two_bookings_both_stay_held(tmp_path, changes, l
         assert await shop.count_held() == 2
 
 
+async def test_a_part_that_its_group_waits_for_stays_held_after_a_newer_value(tmp_path):
+    async with open_shop(tmp_path, ("{ write", '{ gather = "split" }, { write')) as shop:
+        await shop.load("A,1 B,x")
+        await shop.load("A,1 B,x", "b.csv")
+        await shop.load("B,2", "c.csv")
+        assert await shop.count_held() == 2
+
+
 async def test_a_message_that_conflicts_with_another_is_left_to_a_person(tmp_path):
     async with open_shop(tmp_path, ('"rows"', '"rows", once = "{body.id}"')) as shop:
         for number, row in enumerate(["1,B,1", "1,B,2", "2,B,3"]):
