@@ -5,10 +5,11 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from esb.engine.store.outbox.facts import IS_TO_RECIPIENT
-from esb.engine.store.outbox.rows import HELD_STATES
+from esb.engine.store.outbox.rows import HELD_STATES, unpack_values
 from esb.engine.store.records import SUCCESSOR_KINDS, WholeOutcome
 from esb.engine.store.sqlite.selects import select_value
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID
+from esb.message.csv.joined_rows import UNSTORED_KEY
 
 WITH_SUCCESSORS: Final = f"""WITH RECURSIVE down (id, made, route, stage, state, reason) AS (
 SELECT id, made, route, stage, state, reason FROM message WHERE id = :top
@@ -66,6 +67,9 @@ def _list_ends(db: sqlite3.Connection, row: int, *, is_part: bool) -> Iterator[_
     """
     values = {"top": row, "is_part": is_part}
     yield _Ends._make(db.execute(_ENDS, values).fetchone())
+    trace = select_value(db, "SELECT trace FROM message WHERE id = ?", (row,))
+    only_counted, _ = unpack_values(trace).get(UNSTORED_KEY, (0, 0))  # such parts are delivered, and have no rows
+    yield _Ends(has_arrived=only_counted > 0)
     groups = db.execute(_GROUPS, values).fetchall()
     for (uid,) in groups:
         group = select_value(db, f"SELECT id FROM message WHERE id = {ROW_OF_UID}", (uid,))

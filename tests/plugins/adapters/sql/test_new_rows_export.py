@@ -175,6 +175,7 @@ ROUTES = {
 async def test_rows_are_marked_whichever_way_they_take(db: Server, tmp_path: Path, name: str) -> None:
     route, count = ROUTES[name]
     async with started(db, tmp_path, CONFIG.replace(OUT, route)) as bus:
+        bus.bus.store.unsaved.is_allowed = True
         await run_now(bus)
         await wait_for_end(bus)
         db.run("INSERT INTO t (id, note) VALUES (4, 'd'), (5, 'e'), (6, 'f')")
