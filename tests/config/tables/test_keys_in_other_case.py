@@ -63,6 +63,11 @@ async def test_two_keys_that_differ_only_in_case_keep_the_hold(kind: str) -> Non
 
 
 @pytest.mark.parametrize("kind", TABLES)
+async def test_a_key_with_other_letters_is_not_found(kind: str) -> None:
+    assert await route_values(kind, ("MASSE", "ÖL"), ["Maße", "öl"]) == {"row": ["öl"], "other": []}
+
+
+@pytest.mark.parametrize("kind", TABLES)
 async def test_a_waiver_says_that_the_letter_case_counts(kind: str) -> None:
     waiver = WAIVER.format("lookup.t" if kind == "lookup" else "route.r")
     assert await route_values(kind, KEYS, ["de", "DE"], waiver) == {"row": ["DE"], "other": ["de"]}
