@@ -12,18 +12,19 @@ class PartlyReadSource(dict[str, Any]):
     """Fails each expression that reads an unreadable field. An absent field would silently make a condition false."""
 
     def __missing__(self, name: str) -> Any:
-        self._refuse_unreadable(name)
+        self.refuse_unreadable(name)
         raise KeyError(name)
 
     def __contains__(self, name: object) -> bool:
-        self._refuse_unreadable(name)
+        self.refuse_unreadable(name)
         return super().__contains__(name)
 
     def get(self, name: str, default: Any = None, /) -> Any:
-        self._refuse_unreadable(name)
+        self.refuse_unreadable(name)
         return super().get(name, default)
 
-    def _refuse_unreadable(self, name: object) -> None:
+    def refuse_unreadable(self, name: object) -> None:
+        """Raises ExpressionError if this field is unreadable."""
         if name in self[UNREADABLE_KEY] and not super().__contains__(name):
             field = f"source.{UNREADABLE_KEY}.{name}"
             either = f"(has({field}) ? {field} : source.{name})"

@@ -50,3 +50,15 @@ async def test_only_a_route_that_reads_an_unreadable_subject_is_held(lines: str,
         query = "SELECT count(*) FROM message WHERE state IN ('quarantined', 'parked')"
         [(held,)] = await bus.bus.store.query(lambda db: db.execute(query).fetchall())
         assert (len(bus.targets["out"].bodies), held) == (count, 1 - count)
+
+
+@pytest.mark.parametrize("condition", ['header["X-File-Name"].endsWith(".csv")', '"x-file-name" in header'])
+async def test_a_condition_on_the_header_of_an_unreadable_name_holds_its_message(condition: str) -> None:
+    (message,) = extract(attached(NAMES[0] % b"csv"), MailContent("attachments", ("*",)))
+    lines = f"""to = ["out"]\ndo = [{{ keep = '{condition}', reason = "no table" }}]"""
+    text = f'esb = 2\ndefaults.owner = "a"\ntarget.out.memory = "out"\n[route.r]\nfrom.memory = "r"\n{lines}'
+    async with open_harness(text) as bus:
+        await bus.send("r", message.body, about=message.about)
+        await bus.settled()
+        [(reason,)] = await bus.bus.store.query(lambda db: db.execute("SELECT reason FROM message").fetchall())
+        assert "source.name is not in its charset" in reason
