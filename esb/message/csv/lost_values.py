@@ -69,10 +69,10 @@ class LostCells:
         """Notes a doubt for each such cell of the row with this number. A stored part has no number."""
         rows = None if number is None else GuessedRows((number,), is_misread=True, is_found_again=True)
         for (name, value), cell in zip(values.items(), cells, strict=True):
-            if is_shortened(cell) and self._is_used(name) and not self._is_decimal(name):
+            if is_shortened(cell) and self.is_used(name) and not self._is_decimal(name):
                 fault = _SHORTENED
                 cure = f'If it is an amount, give {name} the type "decimal" in the read'
-            elif is_formula_error(cell) and value is not None and self._is_used(name):
+            elif is_formula_error(cell) and value is not None and self.is_used(name):
                 fault = _ERROR
                 cure = f'If it means no value, write null = "{cell}" in the read'
             else:
@@ -80,7 +80,8 @@ class LostCells:
             meaning = f"a cell has lost its value: {name} {fault}"
             note_guess(meaning, f"correct the cell, or get the original file. {cure}", is_notice=True, rows=rows)
 
-    def _is_used(self, name: str) -> bool:
+    def is_used(self, name: str) -> bool:
+        """Whether the route may read or send this column."""
         if not isinstance(self._named, UsedColumns):
             return True
         return any(used == name and type(used) not in (SetName, DeclaredName) for used in self._named)

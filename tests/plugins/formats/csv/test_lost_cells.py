@@ -4,6 +4,7 @@ import json
 
 import pytest
 from support import held_items
+from support.workbooks import workbook
 
 from esb.admin.control_bus import create_control_bus
 from esb.admin.held.dead_letter_commands import release_held
@@ -69,3 +70,12 @@ async def test_a_held_row_is_released_after_a_correction_or_with_the_advised_typ
         await release_held(create_control_bus(harness.bus), {"kind": "quarantine", "all": True, "reason": "test"})
         await harness.advance(3)
         assert [json.loads(body)["ean"] for body in harness.targets["out"].bodies] == sent
+
+
+@pytest.mark.parametrize(("ean", "names"), [("body.ean", ["bolt", "nut"]), ("body.note", ["bolt"])])
+async def test_the_error_cell_of_a_workbook_rejects_its_row_only_in_a_used_column(ean, names):
+    book = workbook([["name", "ean", "note"], ["bolt", 1, "a"], ["nut", 2, "#N/A"]])
+    async with open_harness(config(MAPPED, ean=ean).replace('read = "csv"', 'read = "xlsx"')) as harness:
+        await harness.send("articles", book)
+        await harness.settled()
+        assert [json.loads(body)["name"] for body in harness.targets["out"].bodies] == names
