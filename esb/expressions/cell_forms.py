@@ -1,17 +1,20 @@
 """Finds the form of a number or a date that has exactly one reading, and the option that would declare it."""
 
+import json
 import re
 from contextlib import suppress
 from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
 from esb.expressions.cures import CLOCKS, find_amount_call, find_date_call, find_date_formats
+from esb.expressions.field_hints import with_fields
 from esb.expressions.file_numbers import cell_number
 from esb.message.values.days import time_text
 
 _MAX_CHARS: Final = 60
 _NUMBER: Final = re.compile(r"[-+\u2212]?[0-9.,'’ \u00a0\u202f]*[0-9]-?")
 """A declared mark also reads `5+`, `5,` and `4,01E+12`, which are rarely the whole value."""
+_is_name: Final = re.compile(r"[A-Za-z_]\w*", re.ASCII).fullmatch
 _DAYS: Final = ("%d.%m.%Y", "%Y/%m/%d", "%d %b %Y", "%d-%b-%Y", "%b %d, %Y", "%d %B %Y", "%B %d, %Y")
 """`15/01/2027` is left out: its sender's files would be read on some days of a month, and refused on the others."""
 
@@ -60,15 +63,18 @@ def advise_conversion(value: Any, kind: str) -> str:
     return call and f"; its form needs {call} before the check"
 
 
-def advise_reading(text: str, kind: str, *, has_dates: bool = False) -> str:
+def advise_reading(text: str, kind: str, *, column: str = "") -> str:
     """The advice for a cell that the `types` of a read refuse, as a sentence to append, or "".
 
-    `has_dates` says whether the format has the option `dates`.
+    `column` names the cell in a table, whose format has the option `dates`.
     """
-    forms = find_date_formats(text) if has_dates and kind == "date" else []
+    forms = find_date_formats(text) if column and kind == "date" else []
     if forms and all(language == "en" for _, language in forms):
         return ". Name its format: " + " or ".join(f'dates = "{form}"' for form, _ in forms)
     call = _find_call(text, kind)
+    if column:
+        field = f"body.{column}" if _is_name(column) else f"body[{json.dumps(column, ensure_ascii=False)}]"
+        call = with_fields(call, [field])
     return call and f". Remove its type, and convert it with {call}"
 
 

@@ -43,7 +43,7 @@ class FoundValues:
         if lacks_format:
             self._orders[column].add(column, cell, self.row)
         if form is None:
-            advice = advise_reading(str(cell), kind, has_dates=True)
+            advice = advise_reading(str(cell), kind, column=column)
             if lacks_format and not advice:
                 advice = '. Name its format, such as dates = "%d.%m.%Y"'
             raise type_error(column, line, problem + advice)

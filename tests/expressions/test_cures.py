@@ -62,6 +62,7 @@ async def send(steps: str, body: str) -> str:
 async def test_a_refused_type_of_a_read_names_the_call_that_replaces_it(name: str, kind: str, value: str) -> None:
     body = f"n,v\n1,{value}\n" if name == "csv" else json.dumps({"v": value})
     reason = await send(f'{{ read = "{name}", types.v = "{kind}" }}, {{ write = "json" }}', body)
+    assert "(body.v" in CALL.search(reason)[1]
     assert str(evaluate(CALL.search(reason)[1], value)) == (day_of(value) if kind == "date" else "1250.50")
 
 
@@ -84,3 +85,12 @@ async def test_a_refused_xml_name_offers_the_steps_that_rename_it(name: str, bod
     write = '{ write = "xml", root = "Orders" }'
     steps = re.search(r"\{ set = .*\] \}", await send(f"{read}, {write}", body))[0]
     assert "<Order_No>7</Order_No>" in await send(f"{read}, {steps}, {write}", body)
+
+
+@pytest.mark.parametrize(
+    ("first", "is_header"), [("Bolt,5,10", False), ("Bolt,2,15,40", False), ("Shoe,36,38,40", True)]
+)
+async def test_rising_numbers_name_columns_only_in_even_steps(first: str, is_header: bool) -> None:
+    row = "Nut" + ",3" * first.count(",")
+    result = await send('{ read = "csv" }, { write = "json" }', f"{first}\n{row}\n{row}\n")
+    assert ("header = false" in result) != is_header

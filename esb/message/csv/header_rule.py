@@ -5,7 +5,7 @@ import io
 import json
 import re
 from collections.abc import Collection, Sequence
-from itertools import islice
+from itertools import islice, pairwise
 from typing import Final, NamedTuple
 
 from esb.message.bodies.encoding import marked_encoding
@@ -123,7 +123,7 @@ class HeaderRule:
     def is_row(self, first: Sequence[str], below: Sequence[Sequence[str]]) -> bool:
         """Whether a first line has numbers, dates or codes like the rows below it, and so is no header.
 
-        Years, and rising integers such as sizes, are usual names of columns.
+        Years, and three or more integers that rise in even steps, such as sizes, are usual names of columns.
         """
         if not _DIGITS.search("".join(first)) or self.count_names(first):
             return False
@@ -137,7 +137,8 @@ class HeaderRule:
             elif all(map(_is_value, column)):
                 return False
         sizes = [int(cell) for cell in alike if cell.isdecimal() and len(cell) < 4]
-        are_sizes = len(sizes) == len(alike) > 1 and sizes == sorted(set(sizes)) and not _is_value(first[0])
+        steps = {larger - size for size, larger in pairwise(sizes)}
+        are_sizes = len(sizes) == len(alike) > 2 and len(steps) == 1 and min(steps) > 0 and not _is_value(first[0])
         return bool(alike) and not are_sizes
 
     @staticmethod
