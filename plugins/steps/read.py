@@ -44,6 +44,8 @@ _WITH_NUMBERS: Final = ("yaml", "msgpack", "avro")
 """Beside the formats with `TreeRules.typed`, these write a number otherwise than a text."""
 _MARK_STARTS: Final = (b"\xef\xbb", b"\xff\xfe", b"\xfe\xff", b"\0\0")
 """The beginnings of byte order marks. This test spares most bodies a call."""
+_NARROWING: Final = ("hl7", "astm")
+"""These read UTF-16 as UTF-8, and would otherwise send the bytes of an unchanged message."""
 _ALWAYS: Final = "[*]"
 _MAX_INT64: Final = 2**63 - 1
 
@@ -91,7 +93,7 @@ class Read:
 
         XML declares its own encoding, and a CSV tree lacks the lines that were skipped.
         """
-        declared = getattr(self.codec, "encoding", "")
+        declared = "utf-8" if self.format in _NARROWING else getattr(self.codec, "encoding", "")
         return bool(declared) and self.format not in ("csv", "xml") and has_other_mark(body, declared)
 
     def apply(self, message: Message) -> Sequence[Message]:

@@ -13,6 +13,7 @@ from esb_plugins.formats.astm.reader import MESSAGES, read_lines, read_messages
 from esb_plugins.formats.astm.writer import Writer
 from esb_plugins.formats.hl7.charsets import Charsets
 from esb_plugins.formats.limits import check_size
+from esb_plugins.formats.marked_text import narrowed
 
 from esb import (
     Component,
@@ -73,6 +74,7 @@ class AstmCodec:
     def _decode(self, body: bytes, *, many: bool) -> Decoded:
         check_size(body, self._options.max_size, line=1)
         if body.lstrip()[:1] not in (b"H", b"h"):
+            body = narrowed(body)
             refuse_other_format(body[:64])
         declared = "utf-8" if body.startswith(codecs.BOM_UTF8) else self._encoding
         text, encoding = Charsets(declared, use_msh_18=False).decode(body, [], 1)

@@ -20,6 +20,7 @@ from esb_plugins.formats.edi.scanner import Fault
 from esb_plugins.formats.edi.separators import Segment
 from esb_plugins.formats.edi.standards import ACKNOWLEDGEMENTS, EDIFACT, UNCOUNTED, X12
 from esb_plugins.formats.edi.writer import write_tree
+from esb_plugins.formats.marked_text import narrowed
 
 from esb import Dropped, Invalid, Message, Problem, Text, shown, with_charset
 
@@ -107,7 +108,7 @@ class _Findings:
         self.inner: defaultdict[Unit | None, list[Unit]] = defaultdict(list)
         self.is_refused = False
         self.breaches: dict[Unit, list[Problem]] = {}
-        for unit in read_units([body], standard, options):
+        for unit in read_units([narrowed(body)], standard, options):
             if unit.level is standard.message and not self.faults(unit):
                 self.breaches[unit] = check(unit)
             unit.segments = []

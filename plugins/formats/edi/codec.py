@@ -19,6 +19,7 @@ from esb_plugins.formats.edi.scanner import Style
 from esb_plugins.formats.edi.spelling import read_spelling, respell
 from esb_plugins.formats.edi.standards import STANDARDS, UNCOUNTED
 from esb_plugins.formats.edi.writer import Line, TreeWriter, envelope_writer, join_lines, write_tree
+from esb_plugins.formats.marked_text import narrowed, narrowed_chunks
 from msgspec.structs import replace
 
 from esb import BadPart, Decoded, DecodeError, EncodeError, Envelope, Part, with_charset, with_decimal_mark
@@ -128,6 +129,7 @@ class EdiCodec:
                 "Split it directly after the read"
             )
             raise DecodeError(text, code="M215", line=1)
+        body = narrowed(body)
         units = list(read_units([body], self._standard, self._options))
         if refusals := [fault for unit in units for fault in unit.refusals(self._options)]:
             raise min(refusals, key=lambda fault: fault.number).error()
@@ -155,7 +157,7 @@ class EdiCodec:
             raise DecodeError(text, code="M219", place=f"body.{path}".rstrip("."))
         outer: dict[str, Any] = {"messages": [], "faults": []}
         wrapping = lru_cache(maxsize=1)(self._wrapping)
-        for unit in read_units(chunks, self._standard, self._options):
+        for unit in read_units(narrowed_chunks(chunks), self._standard, self._options):
             is_message = unit.level is self._standard.message
             envelopes = unit.envelopes if is_message else [unit]
             for envelope in envelopes:

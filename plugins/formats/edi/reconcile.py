@@ -11,6 +11,7 @@ from esb_plugins.formats.edi.options import ReadOptions
 from esb_plugins.formats.edi.reader import Unit, read_units
 from esb_plugins.formats.edi.separators import component_at
 from esb_plugins.formats.edi.standards import ACKNOWLEDGEMENTS, X12, Standard
+from esb_plugins.formats.marked_text import narrowed
 
 from esb import (
     Acknowledgement,
@@ -79,7 +80,7 @@ def _read(standard: Standard, body: bytes) -> list[Unit]:
 def _read_with(standard: Standard, body: bytes, line_breaks: Literal["keep", "remove"]) -> list[Unit]:
     options = ReadOptions(encoding=Encoding("latin-1"), line_breaks=line_breaks, max_size=Size(len(body)))
     units = []
-    for unit in read_units([body], standard, options):
+    for unit in read_units([narrowed(body)], standard, options):
         unit.segments, unit.raw = [] if _is_content(unit) else unit.segments, []
         units.append(unit)
     return units

@@ -7,6 +7,7 @@ from typing import Any, Final, Literal
 from esb_plugins.formats.form import reader
 from esb_plugins.formats.form.writer import MULTIPART, URLENCODED, fields_of, write_multipart, write_pairs
 from esb_plugins.formats.limits import check_size
+from esb_plugins.formats.marked_text import narrowed
 from msgspec import Struct
 
 from esb import (
@@ -54,7 +55,7 @@ class FormCodec:
 
     def decode(self, body: bytes, /) -> Decoded:
         check_size(body, self._options.max_size, "form", offset=0)
-        return Decoded(reader.read_untyped(body, self._options.encoding), plain=True)
+        return Decoded(reader.read_untyped(narrowed(body), self._options.encoding), plain=True)
 
     def decode_part(self, raw: bytes, /) -> Decoded:
         return self.decode(raw)

@@ -27,6 +27,7 @@ from esb_plugins.formats.hl7.times import format_hl7_time, hl7_iso_time, hl7_tim
 from esb_plugins.formats.hl7.trees import ENVELOPE, MESSAGES, POSITION, TreeBuilder, listed, message_tree
 from esb_plugins.formats.hl7.writer import Writer, write_segment
 from esb_plugins.formats.limits import check_size
+from esb_plugins.formats.marked_text import narrowed, narrowed_chunks
 from msgspec import Struct
 lazy from esb_plugins.formats.hl7.xml_form import read_xml, write_xml
 lazy from hl7apy.v2_5_1 import SEGMENTS
@@ -284,6 +285,7 @@ class Hl7Codec:
         batch = self._batch_reader()
         if self._is_xml:
             return self._decoded(self._read_xml(body, batch, self._build, many=many))
+        body = body if body[:3] == b"MSH" else narrowed(body)
         messages = []
         lines = None
         for block in batch.messages(blocks_of(body, only_cr=self._only_cr), self._charsets):
@@ -396,7 +398,7 @@ class Hl7Codec:
 
     def _message_parts(self, chunks: Iterable[bytes]) -> Iterator[Part | BadPart]:
         batch = self._batch_reader()
-        blocks = read_blocks(chunks, int(self._options.max_size), only_cr=self._only_cr)
+        blocks = read_blocks(narrowed_chunks(chunks), int(self._options.max_size), only_cr=self._only_cr)
         for block in batch.messages(blocks, self._charsets):
             outer = {name: listed(batch.envelope[name])[-1] for name in HEADERS if name in batch.envelope}
             try:
@@ -416,7 +418,7 @@ class Hl7Codec:
         if self._is_xml or path not in (MESSAGES, "rows", "") or any(name[:3] not in ENVELOPE for _, name in fields):
             return None
         batch = self._batch_reader()
-        blocks = read_blocks(content(), int(self._options.max_size), only_cr=self._only_cr)
+        blocks = read_blocks(narrowed_chunks(content()), int(self._options.max_size), only_cr=self._only_cr)
         deque(batch.messages(blocks, self._charsets), maxlen=0)
         return envelopes({**batch.envelope, MESSAGES: []})
 

@@ -5,7 +5,7 @@ from codecs import BOM_UTF8
 from typing import Any
 
 import pytest
-from esb_plugins.formats import edi, form, hl7, text
+from esb_plugins.formats import astm, edi, form, hl7, text
 from support.open_codecs import csv_codec, cut, json_codec, opened, xml_codec
 
 from esb import DecodeError
@@ -63,18 +63,35 @@ def test_wrong_bytes_behind_a_mark_are_refused(reader: str) -> None:
     assert caught.value.code == "M213"
 
 
-@pytest.mark.parametrize(
-    ("plugin", "document"),
-    [
-        (form, "city=Łódź"),
-        (hl7, "MSH|^~\\&|Łódź||||20270101||ADT^A01|1|P|2.5\r"),
-        (edi, "UNB+UNOC:3+A+B+270101:1200+1'UNH+1+ORDERS:D:96A:UN'FTX+AAI+++Łódź'UNT+3+1'UNZ+1+1'"),
-    ],
-    ids=["form", "hl7", "edifact"],
-)
-def test_the_mark_of_utf_8_wins_in_the_formats_that_extend_ascii(plugin: Any, document: str) -> None:
+EXTEND_ASCII: dict[str, tuple[Any, str]] = {
+    "form": (form, "city=Łódź"),
+    "hl7": (hl7, "MSH|^~\\&|Łódź||||20270101||ADT^A01|1|P|2.5\r"),
+    "edifact": (edi, "UNB+UNOW:4+A+B+270101:1200+1'UNH+1+ORDERS:D:96A:UN'FTX+AAI+++Łódź'UNT+3+1'UNZ+1+1'"),
+    "astm": (astm, "H|\\^&|||Łódź\rL|1|N\r"),
+}
+
+
+@pytest.mark.parametrize("name", EXTEND_ASCII)
+@pytest.mark.parametrize("saved", ["utf-8-sig", "utf-16"])
+def test_a_mark_wins_in_the_formats_that_extend_ascii(name: str, saved: str) -> None:
+    plugin, document = EXTEND_ASCII[name]
     codec = opened(plugin.esb_codecs()[0], encoding="windows-1252")
-    assert "Łódź" in str(codec.decode(document.encode("utf-8-sig")).tree)
+    body = document.replace("UNOW:4", "UNOC:3").encode(saved)
+    assert "Łódź" in str(codec.decode(body).tree)
+    if name != "form":
+        [part] = codec.parts(cut(body, 3), "messages")
+        assert "Łódź" in str(part.tree)
+
+
+@pytest.mark.parametrize("name", ["hl7", "edifact", "astm"])
+async def test_an_unchanged_message_in_utf_16_is_written_as_one_in_utf_8_is(name: str) -> None:
+    route = f'from.memory = "r"\ndo = [{{ read = "{name}" }}, {{ write = "{name}" }}]\nto = ["out"]'
+    async with open_harness(f'esb = 2\ndefaults.owner = "a"\ntarget.out.memory = "out"\n[route.r]\n{route}') as harness:
+        for saved in ("utf-8-sig", "utf-16"):
+            await harness.send("r", EXTEND_ASCII[name][1].encode(saved))
+        await harness.settled()
+        narrow, wide = harness.targets["out"].bodies
+        assert wide == narrow
 
 
 async def test_unchanged_json_in_utf_16_is_written_as_utf_8() -> None:

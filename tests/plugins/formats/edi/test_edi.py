@@ -154,7 +154,7 @@ FAULTS = [
     (ORDERS, b"UNA:+", b"UNA++", "M210", "six different signs", None),
     (ORDERS, ORDERS, PURCHASES, "M210", 'Write read = "x12"', None),
     (ORDERS, ORDERS, b"", "M210", "empty", None),
-    (ORDERS, ORDERS, ORDERS.decode("latin-1").encode("utf-16"), "M213", "UTF-16", None),
+    (ORDERS, ORDERS, ORDERS.decode("latin-1").encode("utf-16-le"), "M213", "UTF-16", None),
     (ORDERS, b"UNS+S", b"UNS+" + b"S" * 1_000_001, "M215", "no end within", None),
     (GROUPED, b"UNE+1", b"UNE+2", "M730", 'group "g1" has 1 message', "count"),
     (PURCHASES, b"SE*4", b"SE*5", "M730", "has 4 segments", "count"),

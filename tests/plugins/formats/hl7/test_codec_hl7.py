@@ -127,7 +127,7 @@ def test_msh_18_chooses_the_encoding_and_a_change_of_it_converts() -> None:
         (b"", "does not begin with MSH"),
         (b"<HL7Message/>", 'form = "xml"'),
         (b"MSH||LAB|NORTH\r", "separators are wrong"),
-        (RESULT.decode().encode("utf-16"), "UTF-16"),
+        (RESULT.decode().encode("utf-16-le"), "UTF-16"),
         (MSH + b"\rPID|1||||M\xfcller\r", "line 2 is not utf-8"),
         (MSH + "||||||8859/1\rPID|1||||Müller\r".encode(), "is in UTF-8, not in"),
         (MSH + b"\nNTE|1||first\nsecond\n", "line 3 is not a segment"),
