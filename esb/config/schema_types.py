@@ -12,9 +12,8 @@ from esb.config.model import Config
 from esb.config.route_graph import RouteGraph
 from esb.config.single_fields import find_single_fields
 from esb.config.specs.components import ComponentSpec, Place, StepSpec
-from esb.config.specs.routes import RecipientSpec, RouteSpec
-from esb.config.ways import steps_of, with_linked_targets
-from esb.groups import group_pairs
+from esb.config.specs.routes import RouteSpec
+from esb.config.ways import responders_of, steps_of, with_changed_steps, with_linked_targets
 from esb.message.trees.tree_rules import TreeRules
 
 Peers = tuple[Place, ...]
@@ -29,7 +28,7 @@ def with_schema_types(config: Config, contracts: Path) -> Config:
     """
     folder = ContractFolder(contracts, compiled=config.compiled_schemas)
     graph = RouteGraph(config.routes)
-    responders = group_pairs((to.response, to.name) for route in config.routes.values() for to in route.recipients)
+    responders = responders_of(config)
     routes = dict(config.routes)
     for name, route in config.routes.items():
         steps = steps_of(route, config.targets)
@@ -53,15 +52,7 @@ class _RouteSchemas:
         self._makes_only_xml = _makes_only_xml(steps_of(route, config.targets))
 
     def apply(self) -> RouteSpec:
-        route = self._route
-        cases = (
-            replace(case, do=self._in_steps(case.do, route.do), to=self._in_to(case.to, (*route.do, *case.do)))
-            for case in route.cases
-        )
-        return replace(route, do=self._in_steps(route.do, ()), cases=tuple(cases), to=self._in_to(route.to, route.do))
-
-    def _in_to(self, recipients: Iterable[RecipientSpec], before: Sequence[StepSpec]) -> tuple[RecipientSpec, ...]:
-        return tuple(replace(to, do=self._in_steps(to.do, before)) if to.do else to for to in recipients)
+        return with_changed_steps(self._route, self._in_steps)
 
     def _in_steps(self, steps: Sequence[StepSpec], before: Sequence[StepSpec]) -> tuple[StepSpec, ...]:
         return tuple(self._in_step(step, (*before, *steps[:at]), steps[at + 1 :]) for at, step in enumerate(steps))

@@ -17,7 +17,8 @@ The other modules have one topic each:
 - Parts of a declaration: `declarations/`.
 - Tools for components: `callers.py`, `child_process.py`, `expiry.py`, `known_documents.py`, `miss_log.py`, `mounts.py`,
   `reply_headers.py`.
-- Plugins are found and loaded: `registry.py`, then `local_files.py`, `on_demand.py`, `validation.py`, `extras.py`.
+- Plugins are found and loaded: `registry.py`, then `local_files.py`, `on_demand.py`, `validation.py`, `extras.py`,
+  `lazy_imports.py`.
 - Their code is called: `blocking_adapter.py`, `plain_calls.py`, `secret_readers.py`,
   `thread_shares.py`.
 - A former name is refused: `renames.py`, `renamed_members.py`.

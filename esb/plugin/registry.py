@@ -26,6 +26,7 @@ from esb.message.trees.tree_rules import TreeRules, declare_tree_rules
 from esb.plugin.callers import Authenticator
 from esb.plugin.component import Component, Kind
 from esb.plugin.declarations.numbering import Numbering
+from esb.plugin.lazy_imports import add_own_package
 from esb.plugin.local_files import find_plugins, hash_plugin, source_files
 from esb.plugin.local_files import load_file as load_file
 from esb.plugin.loop_affinity import loop_bound
@@ -422,6 +423,7 @@ def _module_file(entry: EntryPoint) -> Path | None:
 
 @cache
 def _shipped_modules() -> Sequence[str]:
+    add_own_package("esb_plugins")
     packages = [importlib.import_module(f"esb_plugins.{name}") for name in ("adapters", "formats", "steps")]
     return sorted(
         f"{package.__name__}.{module.name}" for package in packages for module in pkgutil.iter_modules(package.__path__)

@@ -1,6 +1,7 @@
 """Warns of a field that a route treats as optional in one place, and needs in another (W449)."""
 
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import islice
 from typing import Final, NamedTuple
 
 from esb.config.model import Config
@@ -10,6 +11,7 @@ from esb.config.specs.components import Place, StepSpec
 from esb.config.specs.routes import RouteSpec
 from esb.config.specs.targets import TargetSpec
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
+from esb.config.ways import ways_of
 from esb.expressions import ExpressionProgram
 from esb.expressions.body_reads import Keys, Read
 from esb.expressions.default_lines import Role, suggest_default
@@ -79,14 +81,12 @@ class GuardChecker:
         # Only a case that takes the messages without the field protects the later ones.
         choice = [use._replace(protects=_asks_for_lack(self._programs[use.place])) for use in cases]
         self._compare((*uses, *choice))
-        for of_case, recipients in route.branches[:_MAX_CASES]:
-            for to in recipients:
-                target = self._config.targets.get(to.name)
-                steps = (*of_case, *to.do, *(target.do if target else ()))
-                last = self._follow(steps, (*uses, *cases), skips=cases)
-                if last is not None:
-                    texts = () if target is None else tuple(self._uses_of_target(target))
-                    self._compare((*last, *texts), skips=cases)
+        for way in islice(ways_of(route, self._config.targets), _MAX_CASES):
+            last = self._follow(way.steps[len(route.do) :], (*uses, *cases), skips=cases)
+            if last is not None:
+                target = self._config.targets.get(way.to.name)
+                texts = () if target is None else tuple(self._uses_of_target(target))
+                self._compare((*last, *texts), skips=cases)
 
     def _follow(self, steps: Sequence[StepSpec], start: Uses, skips: Uses = ()) -> Uses | None:
         """Compares the uses of each body that these steps replace, and returns those of the last one.

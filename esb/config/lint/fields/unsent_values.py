@@ -63,10 +63,7 @@ class UnsentValues:
         return self._check_steps(target.do, self._use_by_target(target))
 
     def _check_route(self, route: RouteSpec) -> None:
-        uses = list(map(self._check_recipient, route.to))
-        for case in route.cases:
-            by_recipients = _join(map(self._check_recipient, case.to))
-            uses.append(self._check_steps(case.do, by_recipients))
+        uses = [self._check_steps(steps, _join(map(self._check_recipient, to))) for steps, to in route.branches]
         use = _join(uses)
         if use is None:
             return

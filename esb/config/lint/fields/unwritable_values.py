@@ -11,6 +11,7 @@ from esb.config.sections.unavailable import used_maps
 from esb.config.specs.components import StepSpec
 from esb.config.specs.routes import RouteSpec
 from esb.config.toml.diagnostics import Diagnostics
+from esb.config.ways import ways_of
 from esb.expressions import ExpressionProgram
 from esb.expressions.null_fields import find_subject
 from esb.expressions.syntax.syntax_tree import Constant, Macro
@@ -25,7 +26,7 @@ def check_unwritable_values(config: Config, diagnostics: Diagnostics, expression
     """Reports W327 once for each such write."""
     found = {}
     for route in config.routes.values():
-        for steps in _list_ways(route, config):
+        for _, _, steps in ways_of(route, config.targets):
             for at, step in enumerate(steps):
                 if "no null" in step.codec_traits and step.effect.body == "written" and not _omits_empty(step):
                     if origin := _find_null(route, steps[:at], config, expressions):
@@ -40,14 +41,6 @@ def check_unwritable_values(config: Config, diagnostics: Diagnostics, expression
                     found[step.place] = route, step, message, hint
     for route, step, message, hint in found.values():
         diagnostics.warn((*step.place, step.component.name), "W327", f'route "{route.name}": {message}', hint)
-
-
-def _list_ways(route: RouteSpec, config: Config) -> Iterator[list[StepSpec]]:
-    """Yields the steps on the way to each recipient of a route."""
-    for steps, recipients in ((), route.to), *((case.do, case.to) for case in route.cases):
-        for to in recipients:
-            target = config.targets.get(to.target or "")
-            yield [*route.do, *steps, *to.do, *(() if target is None else target.do)]
 
 
 def _omits_empty(write: StepSpec) -> bool:
