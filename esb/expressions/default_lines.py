@@ -22,7 +22,7 @@ Role = Literal["field", "value", "condition", "number", "text", "name"]
 """What the result of an expression is for. A `field` of a map may be null, and a `name` may not be empty."""
 
 _FALLBACKS: Final[Mapping[Role, Any]] = frozendict(
-    field=None, value=None, condition=False, number=0, text="", name="none"
+    {"field": None, "value": None, "condition": False, "number": 0, "text": "", "name": "none"}
 )
 _GUARDS: Final = ("has", "default", "optional", "presence")
 _CALCULATIONS: Final = ("+", "-", "*", "/", "%", "-_", "<", "<=", ">", ">=")

@@ -1,5 +1,8 @@
 """The interfaces of a codec, which reads and writes a format."""
 
+# `.ci/compat` finds the members of these public classes only in annotations that are texts.
+from __future__ import annotations  # noqa: TID251
+
 from collections.abc import Iterable, Sequence
 from typing import Any, Protocol, runtime_checkable
 

@@ -1,5 +1,8 @@
 """Compiled expressions and templates, as components see them."""
 
+# `.ci/compat` finds the members of these public classes only in annotations that are texts.
+from __future__ import annotations  # noqa: TID251
+
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Protocol
 

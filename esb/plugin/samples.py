@@ -1,5 +1,8 @@
 """The sample of a component for `esb plugin check`: a message, and a stand-in for its peer."""
 
+# `.ci/compat` finds the members of these public classes only in annotations that are texts.
+from __future__ import annotations  # noqa: TID251
+
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping, Sequence
