@@ -107,7 +107,8 @@ def check_first_line(header: CsvRecord, first: Sequence[CsvRecord], options: Rea
     records = [header, *first]
     own = options.dialect.delimiter
     others = [mark for mark in _OTHER_DELIMITERS if options.finds_delimiter and mark in header.text and mark != own]
-    for mark in [*others, own] if options.finds_title else ():
+    marks = [*others, own] if options.finds_title else []
+    for mark in marks:
         rows = [record.cells if mark == own else _split(record, mark, options) for record in records]
         if count := rule.count_unclear_titles(rows):
             line = records[count].line

@@ -53,7 +53,8 @@ class TextTable:
         self.columns = tuple(reader.columns or map(str.strip, names))
         self.titles = [record.line for record in reader.records_above if self._is_title(record)]
         self.long_rows = [] if self.faults else [self.rows[number - 1] for number in sorted(reader.long_numbers)]
-        for number in () if self.faults else reader.shifted_numbers:
+        shifted = () if self.faults else reader.shifted_numbers
+        for number in shifted:
             self.faults.append(self._length_fault(self.rows[number - 1], len(self.columns)))
 
     def _read(self, reader: RowReader, max_rows: int | None) -> Iterator[Fault]:
