@@ -94,3 +94,21 @@ async def test_rising_numbers_name_columns_only_in_even_steps(first: str, is_hea
     row = "Nut" + ",3" * first.count(",")
     result = await send('{ read = "csv" }, { write = "json" }', f"{first}\n{row}\n{row}\n")
     assert ("header = false" in result) != is_header
+
+
+async def route_by_weight(field: str, value: str) -> str:
+    """Returns the reason of the hold, or "" if the weight finds its row."""
+    cases = f'cases = {{ table = "t.csv", when.kg = \'{field}\', otherwise = "park" }}'
+    route = f'[route.r]\nfrom.memory = "r"\ndo = [{{ read = "json" }}]\n{cases}'
+    text = f'esb = 2\ndefaults.owner = "a"\ntarget.out.memory = "out"\n{route}'
+    async with open_harness(text, files={"lookups/t.csv": "kg,to\n> 30,out\n"}) as bus:
+        await bus.send("r", json.dumps({"v": value}))
+        await bus.settled()
+        [(reason,)] = await bus.bus.store.query(lambda db: db.execute("SELECT reason FROM message").fetchall())
+        return "" if bus.targets["out"].bodies else reason
+
+
+async def test_a_table_offers_only_a_conversion_that_reads_the_value() -> None:
+    assert (await route_by_weight("body.v", "heavy")).endswith("its value is a string")
+    call = re.search("Write kg = '(.*)'", await route_by_weight("body.v", "2000 EUR"))[1]
+    assert await route_by_weight(call, "2000 EUR") == ""

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from esb.config.tables.lost_zeros import NumberCells
 from esb.errors import MessageError
+from esb.expressions.cures import find_amount_call
 from esb.message.csv.column_names import spell_columns
 from esb.message.values.readings import is_number, read_number
 from esb.message.values.value_rules import key_of
@@ -48,12 +49,20 @@ def type_name(value: Any) -> str:
     return "a number" if is_number else f"a {type(value).__name__}"
 
 
+def _advise_number(text: str, name: str) -> str:
+    """The sentence on how to make a number of a text, or "" if it has no digit."""
+    if not any(map(str.isdigit, text)):
+        return ""
+    calls = (find_amount_call(text) or "decimal(x)").split(" or ")
+    return ". Write " + " or ".join(f"{name} = '{call}'" for call in calls)
+
+
 def as_written(value: Any, limit: Bound, name: str) -> Sequence[Any]:
     """Returns a value and a limit unchanged for comparison: numbers have an order with numbers, and
     texts with texts. Raises MessageError if their types or date forms differ.
     """
     if type_name(value) != type_name(limit.value):
-        hint = f". Write {name} = 'decimal(x)'" if isinstance(value, str) else ""
+        hint = _advise_number(value, name) if isinstance(value, str) else ""
         text = f"{name} is compared with {limit}, but its value is {type_name(value)}{hint}"
         raise MessageError(text, code="M353", place=name)
     if isinstance(value, str) and _LOCAL_DATE.fullmatch(value) and _ISO_DATE.fullmatch(limit.value):

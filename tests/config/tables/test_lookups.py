@@ -61,6 +61,14 @@ def test_a_row_is_found_by_its_key_with_the_types_of_its_columns(tmp_path: Path)
         products.find("A-2")
 
 
+def test_a_key_that_only_its_letter_case_keeps_from_a_row_names_the_cure(tmp_path: Path) -> None:
+    products = config_of(tmp_path).lookups["products"]
+    with pytest.raises(MissingField, match=r'has no row "a-1". Hint: put upper\(\) around the key'):
+        products.find("a-1")
+    with pytest.raises(MissingField, match=r'has no row "a-2"$'):
+        products.find("a-2")
+
+
 def test_a_key_without_a_value_finds_no_row(tmp_path: Path) -> None:
     with pytest.raises(MessageError) as error:
         config_of(tmp_path).lookups["products"].find(None)
