@@ -12,6 +12,7 @@ from esb.message.dates.names import LANGUAGES
 from esb.message.dates.reading import read_date
 
 _MAX_CHARS: Final = 60
+_MILLISECONDS: Final = re.compile(r"1\d{12}", re.ASCII)
 _SERIAL_DAY: Final = re.compile(r"[2-7]\d{4}(\.\d+)?", re.ASCII)
 """The days since 1899-12-30, as a spreadsheet counts them, from 1954 to 2119."""
 _NUMBERED_DAY: Final = re.compile(r"\d\d?([./-])\d\d?\1\d{4}")
@@ -50,6 +51,8 @@ def find_date_call(text: str) -> str:
     if serial := _SERIAL_DAY.fullmatch(text.strip()):
         days = "int(math.trunc(decimal(x)))" if serial[1] else "int(x)"
         return f'addDays("1899-12-30", {days}) if it is the day number of a spreadsheet'
+    if _MILLISECONDS.fullmatch(text.strip()):
+        return "fromMillis(x) if it counts milliseconds since 1970"
     calls = (
         f'date(x, "{form}")' if language == "en" else f'date(x, "{form}", "{language}")'
         for form, language in find_date_formats(text)

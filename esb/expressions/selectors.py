@@ -68,6 +68,15 @@ def has_fields_of_one_list(call: Call) -> bool:
     return first is not None and all(is_same_expression(first, other) for other in others)
 
 
+def write_as_loop(call: Call) -> str:
+    """Returns the loop that reads the fields of one list item by item, with null for one that an item lacks."""
+    paths = [(path, items) for path in call.arguments if (items := items_above(path)) is not None]
+    first, listed = paths[0]
+    text = first.rules.text
+    fields = (f"default(one{text[items.end : path.end].strip()}, null)" for path, items in paths)
+    return f"{text[listed.start : listed.end]}.map(one, [{', '.join(fields)}])"
+
+
 def items_above(node: Any) -> Index | None:
     """Returns the list node `Line[*]` of a path such as `Line[*].Price`, or None for any other node. The whole path
     leaves out the items without that field.

@@ -162,23 +162,27 @@ def loop_pairs(operand: Any, meter: Meter) -> Iterable[tuple[Any, Any]]:
     raise TypeMismatch("loop", operand)
 
 
-def refuse_repeated(scope: Any, value: Any, place: str, others: Any) -> None:
+def refuse_repeated(scope: Any, value: Any, place: str, others: Any, test: str = "") -> None:
     """Raises ExpressionError when XML elements of one name, or the repetitions of a numbered field, are compared with
     single values: they would never be equal. Null and "" among the `others` only ask whether there is content. None
-    stands for any values."""
+    stands for any values. `test` is the comparison as it is written behind the field, such as `== "A"`."""
     rules = TREE_RULES[body_scope(scope).format]
     if type(value) is not list or not value or not (rules.xml or rules.numbered):
         return
     texts = [element_text(other) for other in others] if isinstance(others, (list, tuple, Mapping)) else []
     single = [text for text in texts if text not in (None, "") and not isinstance(text, (list, tuple, Mapping))]
+    macro = "all" if test.startswith("!=") else "exists"
     if rules.xml and (single or others is None):
         message = f"{place} is a list of {len(value)} XML elements, and is compared with one value"
-        hint = f"name it in arrays of the read step, and write {place}[0] or {place}.exists(x, ...)"
+        first = f"{place}[0]"
+        loop = f"{place}[*].{macro}(one, one {test})"
     elif rules.numbered and (others is None or any(text in value for text in single)):
         message = f"{place} has {len(value)} repetitions, and is compared with one value"
-        hint = f"write {place}.1 for the first, or {place}.exists(x, x.1 == ...) for any"
+        first = f"{place}.1"
+        loop = f"{place}.{macro}(one, one.1 {test})"
     else:
         return
+    hint = f"write {first} for the first" + (f", or {loop} to compare each" if test else "")
     raise ExpressionError(with_hint(message, hint), code="M254", place=place)
 
 

@@ -24,7 +24,10 @@ _GROUPED: Final = re.compile(r"[+-]?[1-9][0-9]{0,2}(?:,[0-9]{3})+\.[0-9]+-?")
 """Groups without a fraction can be a code, such as an account or an IP address."""
 _UNCLEAR: Final = re.compile(r"[+-]?[1-9][0-9]{0,2}[.,][0-9]{3}-?")
 _FRACTION: Final = re.compile(r"-?(?:0|[1-9][0-9]*+)\.[0-9]++").fullmatch
-_DECLARE: Final = 'give the field of column {:.80} the type "decimal" or "text" in types of the read'
+_DECLARE: Final = (
+    'give the field of column {0:.80} the type "decimal" in types of the read, '
+    'or add text_columns = ["{0:.80}"] to the write'
+)
 _OTHER_MARKS: Final = str.maketrans(".,", ",.")
 _MAX_WHOLE_DIGITS: Final = 7
 """A longer whole number is mostly an identifier or a date, such as 20261231."""

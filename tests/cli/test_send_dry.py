@@ -79,3 +79,12 @@ def test_a_message_or_part_that_reaches_no_target_is_held_and_ends_with_1(steps,
     assert [(item["part"], item["state"]) for item in response["held"]] == held
     code, _ = run_command("send", "a", str(tmp_path / "input.csv"), "--dry", "-f", str(tmp_path / "routes.toml"))
     assert code == 1
+
+
+def test_a_held_delivery_is_reported_and_ends_with_1_while_the_other_is_shown(tmp_path):
+    to = """to = ["out", { target = "named", do = [{ set = { "body.n" = 'int(body.n)' } }, { write = "json" }] }]"""
+    route = f'[target.named]\nfile = "named"\n{ROUTE}do = [{{ read = "json" }}]\n{to}'
+    response = dry_run(tmp_path, route, b'{"n": "1.5"}')
+    code, output = run_command("send", "a", str(tmp_path / "input.csv"), "--dry", "-f", str(tmp_path / "routes.toml"))
+    assert (code, output.count("Write decimal(body.n)")) == (1, 1), (output, response)
+    assert len(response["held"]) == 1, response

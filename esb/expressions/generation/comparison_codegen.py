@@ -38,11 +38,16 @@ def compile_comparison(compiler: ComparisonCompiler, node: Call) -> str:
     return compiler.assign(called if node.name == "==" else f"not {called}", node)
 
 
-def refuse_repeated(compiler: ComparisonCompiler, operand: Any, name: str, others: str) -> None:
-    """Adds the check for an XML element that occurs several times. `others` are the values it is compared with."""
+def refuse_repeated(compiler: ComparisonCompiler, node: Any, side: int, name: str, others: str) -> None:
+    """Adds the check for an XML element that occurs several times, at one side of the comparison `node`. `others` are
+    the values it is compared with."""
+    operand = node.arguments[side]
     if operand.type == "dyn" and not isinstance(operand, Constant):
         place = repeated.spelling(operand)
-        compiler.add_under(f"if type({name}) is list:", f"refuse_repeated(s, {name}, {place!r}, {others})", operand)
+        other = node.arguments[1 - side]
+        test = "" if operand.rules is None else f"{node.name} {operand.rules.text[other.start : other.end].strip()}"
+        call = f"refuse_repeated(s, {name}, {place!r}, {others}, {test!r})"
+        compiler.add_under(f"if type({name}) is list:", call, operand)
 
 
 def literal_items(node: Any) -> list[Any] | None:

@@ -139,11 +139,12 @@ def zip_lists(meter: Meter, *values: Any) -> list[list[Any]]:
     return [list(row) for row in zip(*columns, strict=False)]
 
 
-def zip_fields(meter: Meter, *values: Any) -> list[list[Any]]:
-    """`zip` of the fields of one list. Raises ExpressionError when an item lacks one: the next would move up."""
+def zip_fields(loop: str, meter: Meter, *values: Any) -> list[list[Any]]:
+    """`zip` of the fields of one list. Raises ExpressionError when an item lacks one: the next would move up.
+    `loop` is the expression that the hint offers."""
     if len(set(map(len, values))) > 1:
         message = "zip() would pair the fields of different items, since an item lacks one"
-        raise ExpressionError(f"{message}. Write list.map(x, [x.a, default(x.b, ...)])", code="M258")
+        raise ExpressionError(f"{message}. Write {loop}", code="M258")
     return zip_lists(meter, *values)
 
 

@@ -40,9 +40,7 @@ def to_int(value: Any) -> int:
         if value.isdecimal() and value.isascii() and len(value) < 19:
             return int(value)
         if _INTEGER.fullmatch(value) is None:
-            raise UnreadableValue(
-                value, f"is not an integer{'. Write decimal(x) to read it' if _DECIMAL.fullmatch(value) else ''}"
-            )
+            raise _not_an_integer(value)
         return checked_int(int(value))
     if kind is int:
         return checked_int(value)
@@ -87,7 +85,7 @@ def to_uint(value: Any) -> Uint:
         return checked_uint(_truncate(value))
     if isinstance(value, str):
         if _INTEGER.fullmatch(value) is None:
-            raise UnreadableValue(value, "is not an integer")
+            raise _not_an_integer(value)
         return checked_uint(int(value))
     raise TypeMismatch("uint()", value)
 
@@ -120,12 +118,18 @@ def to_decimal(value: Any) -> Decimal:
     raise TypeMismatch("decimal()", value)
 
 
-def _not_a_number(text: str) -> UnreadableValue:
+def _not_an_integer(text: str) -> UnreadableValue:
+    if _DECIMAL.fullmatch(text):
+        return UnreadableValue(text, "is not an integer. Write decimal(x) to read it")
+    return _not_a_number(text, "is not an integer")
+
+
+def _not_a_number(text: str, reason: str = "is not a number") -> UnreadableValue:
     """The error for a string that is no number. It says how to read one with a comma or a currency."""
     if _WITH_COMMA.fullmatch(text) is None:
-        return UnreadableValue(text, with_call("is not a number", find_amount_call(text)))
+        return UnreadableValue(text, with_call(reason, find_amount_call(text)))
     advice = 'Write decimal(x, ",") for a decimal comma, or decimal(x, ".") for commas between thousands'
-    return UnreadableValue(text, f"is not a number. {advice}")
+    return UnreadableValue(text, f"{reason}. {advice}")
 
 
 def read_decimal(text: str) -> Decimal:

@@ -107,7 +107,7 @@ def _are_equal_truths(boolean: Any, other: Any) -> bool:
     if number is not None:
         return read_truth(number) is read_truth(boolean)
     if likely is read_truth(boolean):
-        raise UnclearValue("a string", "true or false", 'compare it with its own word: x == "X"')
+        raise UnclearValue("a string", "true or false", 'compare it with its own word: string(x) == "X"')
     return False
 
 

@@ -4,6 +4,7 @@ Begin with `Hl7Codec` here, then `trees`. `blocks` and `separators` divide the t
 convert it. `receiver` and `sender` have the rules of acknowledgements for an adapter such as `mllp`.
 """
 
+import json
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
@@ -105,13 +106,14 @@ def advise_on_text(keys: tuple[str, ...], function: str, text: str) -> str:
         return ""
     if function == "hl7":
         source = _composite_field(text)
-        hint = f"copy the field itself, as in body.{source}, or write hl7Field(hl7(...))"
+        hint = f'copy the field itself, as in body.{source}, or write hl7Field(hl7(body, "{text}"))'
         return hint if source else ""
     if function == "==":
         return f'compare one component, or hl7(body, "{field.replace(".", "-")}")' if "^" in text else ""
     if function or field == "MSH.9" or not {"^", "~"} & set(text):
         return ""
-    return f"write hl7Field(...) around the string, or set {field}.1 if the separators are part of the value"
+    literal = json.dumps(text, ensure_ascii=False)
+    return f"write hl7Field({literal}), or set {field}.1 if the separators are part of the value"
 
 
 @lru_cache(1024)

@@ -323,7 +323,7 @@ def text_of(value: Any, place: str) -> str:
         case int() | float() | Decimal():
             return scalar_text(value, place)
         case bytes():
-            raise EncodeError("HL7 has no bytes. Write base64.encode(...)", place=place)
+            raise EncodeError("HL7 has no bytes. Write base64.encode(x)", place=place)
         case datetime():
             fraction = f".{value.microsecond:06}"[:5].rstrip("0").rstrip(".")
             return f"{value.year:04}{value:%m%d%H%M%S}{fraction}{value:%z}"

@@ -87,7 +87,7 @@ def _typed(value: Any) -> bytes:
         value = value.isoformat()
     mark = next((_TYPES[kind] for kind in type(value).__mro__ if kind in _TYPES), None)
     if mark is None:
-        raise MessageError(f"is a {type(value).__name__}. Convert it with string(...)", code="M682")
+        raise MessageError(f"is a {type(value).__name__}. Before this step, set it to string(x)", code="M682")
     if isinstance(value, bytes):
         return mark + value
     text = value.isoformat() if isinstance(value, datetime) else str(value).lower() if mark == b"t" else str(value)

@@ -5,13 +5,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support.conversion_calls import CALLS
 from support.small_configs import registry
 
 from esb.config.loader import load
 from esb.config.maps.mapping import CompiledMap
 from esb.errors import ExpressionError, MissingField
 from esb.expressions import Environment
-from esb.expressions.library.functions import Function
 from esb.expressions.tree_access import KeyAbsent
 from esb.message.trees.item_scope import BodyScope
 from esb.testing.harness import open_config_harness, write_config
@@ -19,33 +19,6 @@ from tests.support.maps import compiled
 
 ENVIRONMENT = Environment()
 EMPTY = (None, "", " ", {"@xsi:nil": "true"}, {"@unit": "kg"})
-FURTHER_ARGUMENTS = {
-    "date": '"%d.%m.%Y"',
-    "formatDate": '"%d.%m.%Y"',
-    "formatNumber": '"0.00"',
-    "addDays": "1",
-    "addMonths": "1",
-    "addWorkdays": "1",
-    "daysBetween": '"2027-01-01"',
-    "phone": '"DE"',
-    "padLeft": '4, "0"',
-    "padRight": '4, "0"',
-}
-CONVERTED_TYPES = {"int", "uint", "double", "decimal", "timestamp", "day", "duration"}
-COUNTS = {"size", "count", "length", "indexOf", "lastIndexOf", "lists.indexOf"}
-
-
-def is_conversion(function: Function) -> bool:
-    is_of_one_value = function.accepts_count(1) and function.wants_scalar(0) and function.name not in COUNTS
-    makes_value = function.result_type in CONVERTED_TYPES or function.name in ("bool", "iban", "math.abs", "math.sign")
-    return function.name in FURTHER_ARGUMENTS or (is_of_one_value and makes_value)
-
-
-CALLS = [
-    f"{name}({', '.join(filter(None, ['X', FURTHER_ARGUMENTS.get(name)]))})"
-    for name, function in ENVIRONMENT.functions.items()
-    if is_conversion(function)
-]
 
 
 def apply(mapping: CompiledMap, body: Any) -> Any:

@@ -5,14 +5,20 @@ import re
 import pytest
 from msgspec import Struct
 from msgspec.structs import replace
-from support.doubtful_messages import EXAMPLES, FILES, JSON, WRITE, XML, Example
+from support.conversion_calls import CALLS
+from support.doubtful_messages import DROP, EXAMPLES, FILES, JSON, WRITE, XML, Example
 
+from esb.errors import ExpressionError
+from esb.expressions import Environment
 from esb.message.doubt_names import DOUBTS, name_doubt
+from esb.message.trees.item_scope import BodyScope
 from esb.testing.harness import open_harness
+from tests.support.maps import compiled
 
 HELD = """SELECT reason FROM message WHERE state IN ('quarantined', 'unmatched', 'dead')
 UNION ALL SELECT error FROM delivery WHERE state IN ('parked', 'dead')"""
 TABLES = {
+    "field.key": "a-key-that-only-the-tests-ever-use-",
     "lookups/units.csv": "code,name\nMW,megawatt\n1.1,first\n0100,ring\n",
     "lookups/keys.csv": "key,to\nMW,out\n",
     "lookups/rules.csv": "unit,kg,to\nMW,< 30,out\n,,other\n",
@@ -29,13 +35,18 @@ class Paste(Struct, frozen=True):
     example: Example
     lines: dict[str, str]
     names: str = ""
-    """The table that the reason must name."""
+    """The table that the reason must name, or the words of its advice."""
+    edits: dict[str, str] = {}
+    """The changes that these words ask for."""
 
     def apply(self, config: str) -> str:
         for old, line in self.lines.items():
             assert old.replace("{}", "") in config
-            addition = f", {line}" if "routing_key" not in old else f"\n{line}"
+            addition = f", {line}" if old.startswith(("read", "write", "delimiter", "{")) else f"\n{line}"
             config = config.replace(old.replace("{}", ""), old.replace("{}", addition) if "{}" in old else line)
+        for old, new in self.edits.items():
+            assert old in config
+            config = config.replace(old, new)
         return config
 
 
@@ -54,6 +65,10 @@ def kept(condition: str, body: str) -> Example:
 
 def routed(cases: str, body: str) -> Example:
     return Example([JSON], body, to=cases)
+
+
+def followed(example: Example, words: str, edits: dict[str, str]) -> Paste:
+    return Paste(example, {}, words, edits)
 
 
 def in_read(name: str, line: str, read: str = '"csv"') -> Paste:
@@ -83,7 +98,10 @@ async def try_paste(paste: Paste) -> str:
     return reason
 
 
-MOVE = "a step is moved, and only its author knows where it belongs"
+TEXT_FIRST = f"""{{ set = {{ "header.note" = 'xpath("string(//Note)")' }} }}, {XML}"""
+COPY = "[map.m]\nN.P = 'body.R.P'"
+MIXED = Example([XML, '{ map = "m" }', '{ write = "xml" }'], "<R><P><h>1</h><l>2</l><h>3</h></P></R>", more=COPY)
+GATHER = '{ gather = "{body.order}", until = { count = "{body.lines}", idle = "1s" } }'
 DATA = "the data is wrong, and is corrected or released"
 PARTNER = "the partner has answered wrongly; its test with a server has the cure"
 CURES: dict[str, list[Paste] | str] = {
@@ -115,7 +133,13 @@ CURES: dict[str, list[Paste] | str] = {
         ),
         in_read("the typed columns", 'decimal = ","'),
     ],
-    "dropped-for-others": MOVE,
+    "dropped-for-others": [
+        followed(
+            EXAMPLES["a step of a case"],
+            "move it into a `do` beside that `target` in `to`",
+            {f'do = [{DROP}]\nto = ["other"]': f'to = [{{ target = "other", do = [{DROP}] }}]'},
+        )
+    ],
     "empty-key": [Paste(EXAMPLES["the key of `by`"], {"item.no": "default(item.no, '')"})],
     "empty-list": "whether all rows may change is decided by a release or a waiver",
     "empty-value": [
@@ -127,7 +151,9 @@ CURES: dict[str, list[Paste] | str] = {
     ],
     "formula": [Paste(EXAMPLES["CSV without `formula`"], {'write = "csv"{}': 'formula = "quote"'})],
     "header-row": [Paste(EXAMPLES["with `header = false`"], {"header = false": "header = true"})],
-    "incomplete-group": "the line is an option of gather, which the tests of that step write",
+    "incomplete-group": [
+        Paste(stepped(GATHER, '{"order": "A", "lines": 2}'), {'{ gather = "{body.order}"{}': "whole = false"})
+    ],
     "key-case": [
         Paste(routed(RULES, '{"unit": "mW", "kg": 1}'), {"body.unit": "upper(body.unit)"}, "rules.csv"),
         Paste(routed(KEYS, '{"unit": "mW"}'), {"body.unit": "upper(body.unit)"}, "keys.csv"),
@@ -138,7 +164,13 @@ CURES: dict[str, list[Paste] | str] = {
         ),
         Paste(mapped('{"unit": "mW"}', x='translate(body.unit, {"MW": 1}, 0)'), {"body.unit": "upper(body.unit)"}),
     ],
-    "missed-path": "the line adds the path at which the value was found, which the tests of those steps write",
+    "missed-path": [
+        followed(
+            stepped('{ remove = ["body.iban"] }', '{"account": {"iban": "DE47"}}'),
+            "add its path to remove",
+            {'"body.iban"': '"body.iban", "body.account.iban"'},
+        )
+    ],
     "list-in-sql": "the SQL statement is rewritten",
     "missing-foot": DATA,
     "newer-value": "a person compares the two values",
@@ -168,17 +200,33 @@ CURES: dict[str, list[Paste] | str] = {
     "relayed-fields": [Paste(EXAMPLES["no target of a relay"], {'routing_key = "out"{}': 'pass_headers = ["*"]'})],
     "same-id": "only the operator knows whether two sources are one; `once` or a waiver says so",
     "shifted-cells": [in_read("some rows of CSV", 'short = "pad"')],
-    "time-zone": "only the operator knows the zone",
+    "time-zone": [
+        Paste(
+            mapped('{"t": "2027-01-02T00:30:00+01:00"}', more="[bus]", x='formatDate(timestamp(body.t), "%d")'),
+            {"[bus]{}": line},
+        )
+        for line in ('time_zone = "Europe/Berlin"', 'time_zone = "UTC"')
+    ],
     "spreadsheet-cell": DATA,
-    "split-condition": MOVE,
+    "split-condition": "a step is moved, and only its author knows where it belongs",
     "title-row": "a keep step says which lines are titles",
     "totals-row": [in_read("the last line of CSV", "foot = 1"), in_read("another line has", "foot = 0")],
     "unexpected-document": PARTNER,
     "used-number": DATA,
-    "written-type": "the field of the named column gets a type in the read, and only its author knows which",
+    "written-type": [
+        Paste(EXAMPLES["such a string"], {'write = "xlsx"{}': 'text_columns = ["x"]'}),
+        followed(
+            EXAMPLES["such a string"],
+            'the type "decimal" in types of the read',
+            {'shape = "doc@1"': 'shape = "doc@1", types = { "R.a" = "decimal" }'},
+        ),
+    ],
     "xml-namespace": [Paste(EXAMPLES["`order` writes"], {'write = "xml"{}': 'namespaces = { default = "urn:r" }'})],
-    "xml-order": "the read gets another mode, or the loss is accepted",
-    "xml-text": "a step before the read takes the text by the XPath that the hint names",
+    "xml-order": [Paste(MIXED, {'write = "xml"{}': 'lossy = ["order"]'})],
+    "xml-text": [
+        followed(EXAMPLES[name], 'set a header to xpath("string(//Note)")', {XML: TEXT_FIRST, path: "header.note"})
+        for name, path in (('`["#text"]`', 'body.R.Note["#text"]'), ("`==` compares", "body.R.Note"))
+    ],
     "other": "the hint is that of a plugin",
 }
 """For each doubt the lines that cure it, or why its cure is not a line to paste."""
@@ -273,6 +321,49 @@ CONVERSIONS = {
         mapped('{"d": "15/01/2027"}', x='formatDate(body.d, "%Y")'), {"body.d": 'date(body.d, "%d/%m/%Y")'}
     ),
 }
+TAGS = "<R><t>A</t><t>B</t></R>"
+ADT = "MSH|^~\\&|A|B|C|D|20270101||ADT^A01|1|P|2.5\rPID|1||A~B\r"
+HL7 = '{ read = "hl7" }'
+SHAPES = {
+    "zip": Paste(
+        mapped('{"l": [{"a": 1}, {"a": 2, "b": 3}]}', x="zip(body.l[*].a, body.l[*].b)"),
+        {"zip(body.l[*].a, body.l[*].b)": "body.l[*].map(one, [default(one.a, null), default(one.b, null)])"},
+    ),
+    **{
+        old: Paste(mapped(body, read, x=old), {old: new})
+        for body, read, old, new in (
+            (TAGS, XML, 'body.R.t == "B"', 'body.R.t[*].exists(one, one == "B")'),
+            (TAGS, XML, '"B" != body.R.t', 'body.R.t[*].all(one, one != "B")'),
+            (TAGS, XML, 'body.R.t in ["B", "C"]', 'body.R.t[*].exists(one, one in ["B", "C"])'),
+            (ADT, HL7, 'body.PID.3 == "B"', 'body.PID.3.exists(one, one.1 == "B")'),
+        )
+    },
+    "the first element": Paste(mapped(TAGS, XML, x='body.R.t == "B"'), {"body.R.t": "body.R.t[0]"}),
+    "bytes in HL7": followed(
+        Example([HL7, """{ set = { "body.PID.5" = 'bytes("a")' } }""", '{ write = "hl7" }'], ADT),
+        "base64.encode(body.PID.5)",
+        {"{ write": """{ set = { "body.PID.5" = 'base64.encode(body.PID.5)' } }, { write"""},
+    ),
+    "a duration to protect": followed(
+        Example(
+            [
+                JSON,
+                """{ set = { "body.d" = 'duration("1h")' } }""",
+                '{ tokenize = ["body.d"], key = "secret:k" }',
+                WRITE,
+            ],
+            "{}",
+            more='[secrets]\nk = "file:field.key"',
+        ),
+        "set it to string(body.d)",
+        {"{ tokenize": '{ set = { "body.d" = "string(body.d)" } }, { tokenize'},
+    ),
+}
+
+
+@pytest.mark.parametrize("name", SHAPES)
+async def test_the_line_for_a_value_of_another_shape_lets_the_message_flow(name):
+    await try_paste(SHAPES[name])
 
 
 @pytest.mark.parametrize("name", {**LACKS, **CONVERSIONS})
@@ -307,3 +398,34 @@ async def test_the_line_for_a_hidden_field_is_not_masked():
     example = mapped('{"iban": "DE4711"}', more='[bus]\nhide = ["pin", "iban"]', x='body.iban + " " + body.pin')
     reason = await try_paste(defaults(example, 'default(body.pin, "")'))
     assert "4711" not in reason
+
+
+ENVIRONMENT = Environment()
+AMOUNTS = ("1,5", "1.5", "$1250.50")
+UNTIDY = (*AMOUNTS, "15/01/2027", "15-Mär-2027", "46037", "n/a", 1798104600000)
+OFFERED_CALL = re.compile(r"[\w.]+\((?:[^()]|\((?:[^()]|\([^()]*\))*\))*\)")
+
+
+def refusal_of(text: str, value: object) -> str:
+    try:
+        compiled(ENVIRONMENT, m={"a": text}).apply(BodyScope(body={"n": value}))
+    except ExpressionError as error:
+        return str(error)
+    return ""
+
+
+@pytest.mark.parametrize("call", CALLS)
+def test_a_call_that_the_error_of_a_conversion_offers_cures_it(call):
+    """It takes the place of the field, or of the whole conversion. For "n/a" there can be no cure."""
+    text = call.replace("X", "body.n")
+    for value in UNTIDY:
+        reason = refusal_of(text, value)
+        assert not re.search(r"\(x[,)]|\.\.\.|FORMAT|FIELD", reason)
+        offers = [offer for offer in OFFERED_CALL.findall(reason) if "body.n" in offer and offer != text]
+        is_amount = value in AMOUNTS
+        if is_amount and re.search("is not (a number|an integer)", reason):
+            assert offers, reason
+        # For a value that is no date at all, the format in the hint is only an example.
+        if offers and not ("For other forms" in reason and (is_amount or value == "n/a")):
+            lines = [line for offer in offers for line in (offer, call.replace("X", offer))]
+            assert any(not refusal_of(line, value) for line in lines), reason
