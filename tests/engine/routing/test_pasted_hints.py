@@ -98,6 +98,10 @@ async def try_paste(paste: Paste) -> str:
     return reason
 
 
+ADT = "MSH|^~\\&|A|B|C|D|20270101||ADT^A01|1|P|2.5\rPID|1||A~B\r"
+HL7 = '{ read = "hl7" }'
+NAMED_READ = '{ read = "csv", columns = ["sku", "name", "n"] }'
+TITLED = "Stock list\nsku,name,n\nA1,x,1\nBerlin,,\nB2,y,2\nC3,z,4\n"
 TEXT_FIRST = f"""{{ set = {{ "header.note" = 'xpath("string(//Note)")' }} }}, {XML}"""
 COPY = "[map.m]\nN.P = 'body.R.P'"
 MIXED = Example([XML, '{ map = "m" }', '{ write = "xml" }'], "<R><P><h>1</h><l>2</l><h>3</h></P></R>", more=COPY)
@@ -118,7 +122,12 @@ CURES: dict[str, list[Paste] | str] = {
     ],
     "csv-form": [in_read("CSV in a found form", 'delimiter = ";"')],
     "cut-fraction": [Paste(mapped('{"n": 1.5}', x="int(body.n)"), {"int(body.n)": "round(body.n)"})],
-    "cut-off-file": DATA,
+    "cut-off-file": [
+        Paste(
+            Example([HL7, '{ split = "body.messages" }', WRITE], f"BHS|^~\\&|A\r{ADT}"),
+            {'read = "hl7"{}': 'tolerate = ["count"]'},
+        )
+    ],
     "date-as-seconds": [Paste(EXAMPLES["`timestamp()`"], {"timestamp(body.a)": 'date(string(body.a), "%Y%m%d%H")'})],
     "day-or-month": [
         Paste(
@@ -174,7 +183,7 @@ CURES: dict[str, list[Paste] | str] = {
     "list-in-sql": "the SQL statement is rewritten",
     "missing-foot": DATA,
     "newer-value": "a person compares the two values",
-    "no-row": DATA,
+    "no-row": 'it needs a database; the tests of the SQL target write no_row = "accept"',
     "not-found-page": PARTNER,
     "number-or-code": [
         Paste(
@@ -208,8 +217,14 @@ CURES: dict[str, list[Paste] | str] = {
         for line in ('time_zone = "Europe/Berlin"', 'time_zone = "UTC"')
     ],
     "spreadsheet-cell": DATA,
-    "split-condition": "a step is moved, and only its author knows where it belongs",
-    "title-row": "a keep step says which lines are titles",
+    "split-condition": [
+        followed(
+            EXAMPLES["the `if` of a split"],
+            "put the condition in a case",
+            {', if = "body.n == 1"': "", 'to = ["out"]': 'cases = [{ when = "body.n == 1", to = ["out"] }]'},
+        )
+    ],
+    "title-row": [Paste(Example([NAMED_READ, WRITE], TITLED), {'read = "csv"{}': "skip_first = 1"})],
     "totals-row": [in_read("the last line of CSV", "foot = 1"), in_read("another line has", "foot = 0")],
     "unexpected-document": PARTNER,
     "used-number": DATA,
@@ -229,7 +244,7 @@ CURES: dict[str, list[Paste] | str] = {
     ],
     "other": "the hint is that of a plugin",
 }
-"""For each doubt the lines that cure it, or why its cure is not a line to paste."""
+"""For each doubt the lines that cure it, or why none is pasted here."""
 
 
 def test_each_doubt_has_a_row() -> None:
@@ -322,8 +337,6 @@ CONVERSIONS = {
     ),
 }
 TAGS = "<R><t>A</t><t>B</t></R>"
-ADT = "MSH|^~\\&|A|B|C|D|20270101||ADT^A01|1|P|2.5\rPID|1||A~B\r"
-HL7 = '{ read = "hl7" }'
 SHAPES = {
     "zip": Paste(
         mapped('{"l": [{"a": 1}, {"a": 2, "b": 3}]}', x="zip(body.l[*].a, body.l[*].b)"),
