@@ -74,7 +74,7 @@ def advise_reading(text: str, kind: str, *, column: str = "") -> str:
     call = _find_call(text, kind)
     if column:
         field = f"body.{column}" if _is_name(column) else f"body[{json.dumps(column, ensure_ascii=False)}]"
-        call = with_fields(call, [field])
+        call = call and f"{with_fields(call, [field])}. Within each, write item for body"
     return call and f". Remove its type, and convert it with {call}"
 
 

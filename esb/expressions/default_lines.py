@@ -143,6 +143,8 @@ def _find_lacking(
         return None
     if find_other_case(getattr(error, "owner", None), getattr(error, "field", None)):
         return None
+    if getattr(error, "key_source", ""):  # a default would lose the value that the map does not list
+        return None
     cured = {part for part, _ in defaults}
     parts = list(_unguarded((program.tree,)))
     named = [nodes for nodes in parts if program.source(nodes[0]) == error.place.strip()]

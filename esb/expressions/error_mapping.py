@@ -38,7 +38,9 @@ from esb.message.masking import Mask
 from esb.message.message import MessageScope
 from esb.message.trees.item_scope import body_scope
 from esb.message.trees.tree_rules import TREE_RULES
+from esb.message.values.near_keys import find_case_function
 from esb.message.values.value_equality import UnclearValue
+from esb.message.values.value_rules import has_no_value
 from esb.message.xml.element_text import element_text
 from esb.redaction import HIDDEN, quoted
 
@@ -63,6 +65,9 @@ class LazyMissingField(MissingField):
     """A missing field. Its message, with similar names, is built only when it is read. For an empty result of `filter`
     or a selector, `quotes` are the fields that the items are compared with."""
 
+    key_source = ""
+    """The expression of the key, if it has a value that a map such as `{"KG": "kg"}` does not list."""
+
     def __init__(self, text: str, offset: int, place: str, owner: Any, field: Any) -> None:
         Exception.__init__(self)
         self.text = text
@@ -78,6 +83,10 @@ class LazyMissingField(MissingField):
         if self.quotes:
             values = (f"{path} = {spelling}" for path, _, spelling in self.quotes)
             return f"{self.place} is missing: nothing matches {', '.join(values)}"
+        if self.key_source:
+            function, _ = find_case_function(str(self.field), owner.__contains__)
+            other_case = function and f"write {function}({self.key_source}) if the letter case does not count, or "
+            return with_hint(f"{self.place} is missing", f"{other_case}add the key")
         if isinstance(owner, Mapping):
             hint = did_you_mean(str(self.field), [key for key in owner if isinstance(key, str)][:200])
             return with_hint(f"{self.place} is missing", hint)
@@ -264,7 +273,10 @@ class ErrorMapper:
 
     def _missing_field(self, node: Any, owner: Any, key: Any) -> MissingField:
         offset = self._field_offset(node) if isinstance(node, (Select, Index)) else node.start
-        return LazyMissingField(self._text, offset, self._source(node), owner, key)
+        error = LazyMissingField(self._text, offset, self._source(node), owner, key)
+        if isinstance(node, Index) and isinstance(node.operand, MapLiteral) and not has_no_value(key):
+            error.key_source = self._source(node.index)
+        return error
 
     def _no_value_error(self, node: Any, argument: int) -> MissingField:
         part = _operands(node)[min(argument, len(_operands(node)) - 1)]

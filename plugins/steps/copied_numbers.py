@@ -25,7 +25,7 @@ _GROUPED: Final = re.compile(r"[+-]?[1-9][0-9]{0,2}(?:,[0-9]{3})+\.[0-9]+-?")
 _UNCLEAR: Final = re.compile(r"[+-]?[1-9][0-9]{0,2}[.,][0-9]{3}-?")
 _FRACTION: Final = re.compile(r"-?(?:0|[1-9][0-9]*+)\.[0-9]++").fullmatch
 _DECLARE: Final = (
-    'give the field of column {0:.80} the type "decimal" in types of the read, '
+    'give the field of column {0:.80} the type "decimal" in types of the read, by its whole path from the root, '
     'or add text_columns = ["{0:.80}"] to the write'
 )
 _OTHER_MARKS: Final = str.maketrans(".,", ",.")

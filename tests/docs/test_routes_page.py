@@ -22,6 +22,7 @@ from support.waiting import block_until
 
 from esb.cli.docs import find_text
 from esb.config.loader import load_with_problems
+from esb.testing.harness import open_harness
 
 PAGE = ROOT / "docs" / "getting-started" / "routes.md"
 *PIECES, PRICES, ORDERS, SHIPMENTS, REPORT, LOOKUP = (block.text for block in blocks(PAGE) if block.kind == "toml")
@@ -174,8 +175,21 @@ def test_the_functions_and_maps_give_the_results_that_the_page_states(tmp_path: 
             reader,
             "esb explain a order.xml --output out | sed 's/^ *//' | tr -d '\\n'",
             '...<Order version="2"><id>7</id><customer><name>Doe</name></customer><first>2</first><note>none</note>'
-            "<total>2.25</total><Line><position>1</position><order>7</order><quantity>2</quantity></Line></Order>",
+            "<freight>0</freight><total>2.25</total>"
+            "<Line><position>1</position><order>7</order><quantity>2</quantity></Line></Order>",
         )
+
+
+@pytest.mark.parametrize(("encoding", "delimiter"), [("cp1252", ";"), ("utf-8-sig", ";"), ("utf-16", "\t")])
+async def test_one_read_takes_each_form_that_excel_saves(encoding: str, delimiter: str) -> None:
+    read = list_rows("Formats")[2][0]
+    route = f'[route.a]\nfrom = {{ memory = "in" }}\ndo = [{read}, {WRITE}]\nto = ["out"]\n'
+    text = "sku;price;due\r\nTür;1.250,50;24.12.2026\r\n".replace(";", delimiter)
+    async with open_harness(f'esb = 2\n[defaults]\nowner = "it"\n{route}[target.out]\nmemory = "out"\n') as harness:
+        await harness.send("a", text.encode(encoding))
+        await harness.advance(3)
+        (body,) = harness.targets["out"].bodies
+    assert json.loads(body) == {"rows": [{"sku": "Tür", "price": 1250.5, "due": "2026-12-24"}]}
 
 
 @contextmanager

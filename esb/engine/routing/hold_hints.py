@@ -14,11 +14,16 @@ from esb.config.tools.affected_routes import places_of_route
 from esb.engine.routing.compiled_route import CompiledRoute, CompiledStep, Placeholder
 from esb.engine.routing.content_router import describe_lack
 from esb.engine.routing.guesses.guess_places import Lines, list_lines, quote_for_line
-from esb.errors import ExpressionError, MessageError, MissingField, as_sentence
+from esb.engine.store.records import NO_CASE
+from esb.errors import ExpressionError, MessageError, MissingField, as_sentence, with_hint
 from esb.expressions import Environment, ExpressionProblems, ExpressionProgram
+from esb.expressions.case_list import literal_comparison
 from esb.expressions.default_lines import DefaultLine, Role, find_defaults, join_lines
 from esb.expressions.field_hints import with_fields
+from esb.expressions.syntax.syntax_tree import Logic
 from esb.message.guesses import without_guesses
+from esb.message.values.near_keys import find_case_function
+from esb.message.xml.element_text import element_text
 from esb.plugin.option_types import Expression, Template
 
 _LACK_CODES: Final = (MissingField.code, "M261", "M285")
@@ -52,6 +57,35 @@ class HoldHints:
         spec = self._route.spec
         defaults = self._for_cases(scope, lacks) if spec.allows_empty else []
         return self._with_defaults(describe_lack(spec, lacks, has_defaults=bool(defaults)), defaults)
+
+    def describe_unmatched(self, scope: Scope) -> str:
+        """Returns the reason for a message without a true case. If it is held, and a case lists one of its values in
+        another letter case, the reason has a hint.
+        """
+        if self._route.spec.unmatched.kind not in ("park", "quarantine"):
+            return NO_CASE
+        for source, (program, literals) in self._compared.items():
+            with suppress(MessageError):
+                value = element_text(without_guesses(program.evaluate, scope))
+                if isinstance(value, str) and value not in literals:
+                    function, _ = find_case_function(value, literals.__contains__)
+                    if function:
+                        return with_hint(NO_CASE, f"write {function}({source}) if the letter case does not count")
+        return NO_CASE
+
+    @cached_property
+    def _compared(self) -> dict[str, tuple[ExpressionProgram, set[Any]]]:
+        """The expressions that the cases compare with literals, each with these. A table has its own hints."""
+        spec = self._route.spec
+        compared: dict[str, tuple[ExpressionProgram, set[Any]]] = {}
+        if spec.decision is not None or spec.number_keys is not None:
+            return compared
+        for text in islice(spec.written_conditions.values(), _MAX_CASES):
+            program = self._route.environment.compile(text)
+            for subject, literals in _list_comparisons(program.tree):
+                _, known = compared.setdefault(program.source(subject), (program.subprogram(subject), set()))
+                known.update(literals)
+        return compared
 
     def _with_defaults(self, reason: str, defaults: Sequence[tuple[str, str]]) -> str:
         """Adds the lines to a reason, each with the quotes that its expression allows."""
@@ -112,6 +146,15 @@ def defaults_for_placeholders(
             is_name = item.quote in _NAME_QUOTES or bool(item.parts)
             lines += find_defaults(item.program, scope, "name" if is_name else "text")
     return lines
+
+
+def _list_comparisons(tree: Any) -> Iterator[tuple[Any, tuple[Any, ...]]]:
+    """Yields each `X == "a"` and `X in ["a", "b"]` that `&&` and `||` join, as X and its literals."""
+    if found := literal_comparison(tree):
+        yield found
+    elif isinstance(tree, Logic):
+        for part in tree.parts:
+            yield from _list_comparisons(part)
 
 
 def _is_lack(error: MessageError) -> bool:

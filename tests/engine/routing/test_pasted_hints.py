@@ -232,7 +232,7 @@ CURES: dict[str, list[Paste] | str] = {
         Paste(EXAMPLES["such a string"], {'write = "xlsx"{}': 'text_columns = ["x"]'}),
         followed(
             EXAMPLES["such a string"],
-            'the type "decimal" in types of the read',
+            'the type "decimal" in types of the read, by its whole path',
             {'shape = "doc@1"': 'shape = "doc@1", types = { "R.a" = "decimal" }'},
         ),
     ],
@@ -397,6 +397,39 @@ async def test_one_round_of_pasting_lets_the_message_flow(name):
 async def test_a_field_that_is_no_option_gets_no_default(example):
     (reason,) = await send(example, example.config())
     assert "default(" not in reason
+
+
+UNIT = '{"ST": "piece", "KG": "kg"}[body.unit]'
+EUROS = """cases = [{ when = 'body.n > 0 && body.currency in ["EUR", "CHF"]', to = ["out"] }]"""
+
+
+@pytest.mark.parametrize(
+    "paste",
+    [
+        Paste(mapped('{"unit": "kg"}', x=UNIT), {"body.unit": "upper(body.unit)"}),
+        followed(mapped('{"unit": "L"}', x=UNIT), "add the key", {'"KG": "kg"': '"KG": "kg", "L": "litre"'}),
+        Paste(routed(EUROS, '{"n": 1, "currency": "eur"}'), {"body.currency": "upper(body.currency)"}),
+    ],
+)
+async def test_a_code_that_an_expression_does_not_list_gets_a_line_that_keeps_it(paste):
+    assert "default(" not in await try_paste(paste)
+
+
+@pytest.mark.parametrize("currency", ['"usd"', '"EUR"', "null"])
+async def test_a_message_that_no_letter_case_would_route_gets_no_hint(currency):
+    example = routed(EUROS, f'{{"n": 0, "currency": {currency}}}')
+    assert await send(example, example.config()) == ["no case is true"]
+
+
+async def test_the_call_for_an_amount_with_a_currency_also_works_within_each():
+    read = '{ read = "csv", delimiter = ";", decimal = ",", types = { n = "decimal" } }'
+    example = Example(
+        [read, "{ map = 'm', each = 'body.rows' }", WRITE], "a;n\nx;1.200,00 €\n", more="[map.m]\nx = 'item.n'"
+    )
+    edits = {', types = { n = "decimal" }': "", "item.n": 'decimal(replace(item.n, "€", ""), ",")'}
+    await try_paste(
+        followed(example, 'decimal(replace(body.n, "€", ""), ","). Within each, write item for body', edits)
+    )
 
 
 async def test_a_value_that_is_no_number_is_named_by_its_field_and_stays_hidden():
