@@ -77,7 +77,7 @@ class NullableField:
         return without_indexes(full_names(scope, path_of(self._subject, {})))
 
     def _is_summed(self, scope: Scope) -> bool:
-        """Whether the route passes the field or its subject to `sum` or `avg`, which would skip it."""
+        """Whether the route passes the field or its subject to a sum or a calculation, which would take null."""
         watch = WORK.get().watch
         return watch is not None and watch.sums_any((self._name, *self._whole_path(scope)[-1:]))
 

@@ -123,14 +123,16 @@ map.renamed.mass = "item.kg"
 map.ids = { order = "body.order.id", buyer = "body.buyer.id", name = "body.name" }
 map.patient = { id = "body.PID.3", middle = "body.PID.5.3", kind = "body.PV1.2" }
 map.row = { sku = "body.sku", qty = "int(body.qty)" }
+decision.size = { csv = "sizes.csv", when = { n = "body.n" } }
 """
 CONTRACT = {"type": "object", "properties": {"buyer": {"type": "object", "properties": {"id": {}}}}}
+TABLES = {"lookups/sizes.csv": "n,size\n> 5,big\n,small\n", "lookups/ways.csv": "key,to\n7,big\n"}
 JSON = '{ read = "json" }, '
 
 
 async def deliver(folder: Path, steps: str, *bodies: Any) -> list[Any]:
     """The bodies that arrive. The other messages are held."""
-    files = {"contracts/order@1.json": json.dumps(CONTRACT)}
+    files = {"contracts/order@1.json": json.dumps(CONTRACT), **TABLES}
     config = load(write_config(folder, CONFIG.replace("STEPS", steps), files), registry())
     async with open_config_harness(config, registry(), folder) as bus:
         for body in bodies:
@@ -145,6 +147,55 @@ async def test_a_field_that_a_later_step_sums_under_another_name_is_not_null(tmp
         { set = { "body" = "{'kg': body.masses.map(m, m.mass).sum()}" } }"""
     without_fee, without_weight = ({"parcels": [{"weight": weight, "fee": ""}]} for weight in ("2", ""))
     assert await deliver(tmp_path, JSON + steps, without_weight, without_fee) == [{"kg": 2}]
+
+
+CONVERT = """{ set = { "body.n" = "int(body.raw)" } }"""
+LATER_USES = {
+    "joined": (""", { set = { "body.id" = "'A-' + body.n" } }""", False),
+    "copied": (""", { set = { "body.m" = "body.n" } }, { set = { "body.id" = "'A-' + body.m" } }""", False),
+    "ordered": (""", { set = { "body.big" = "true" }, if = "body.n > 5" }""", False),
+    "table": (""", { decide = "size", into = "body.size" }""", False),
+    "default": (""", { set = { "body.id" = "'A-' + default(body.n, '')" } }""", True),
+    "has": (""", { set = { "body.big" = "has(body.n) && body.n > 5" } }""", True),
+    "if": (""", { set = { "body.id" = "'A-' + body.n" }, if = "body.n != null" }""", True),
+    "other test": (""", { set = { "body.a" = "has(body.n)", "body.id" = "'A-' + body.n" } }""", False),
+    "equal": (""", { set = { "body.five" = "body.n == 5" } }""", True),
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("use", LATER_USES)
+async def test_a_field_is_not_null_if_a_later_step_calculates_with_it_unguarded(tmp_path, use):
+    later, is_null = LATER_USES[use]
+    found = await deliver(tmp_path, JSON + CONVERT + later, {"raw": ""}, {"raw": "7"})
+    assert [body["n"] for body in found] == [None] * is_null + [7]
+
+
+@pytest.mark.slow
+async def test_a_calculation_before_the_field_or_a_default_in_it_leaves_it_null(tmp_path):
+    steps = """{ set = { "body.id" = "'A-' + body.n" } },
+        { set = { "body.n" = "int(body.n)", "body.m" = "int(default(body.n, null))" } },
+        { set = { "body.to" = "'B-' + body.m" } }"""
+    assert await deliver(tmp_path, JSON + steps, {"n": ""}) == [{"n": None, "m": None, "id": "A-", "to": "B-"}]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("cases", "count"),
+    [
+        ('[{ when = "body.n > 5", to = ["big"] }, { otherwise = true, to = ["out"] }]', 0),
+        ('[{ when = "body.n == null", to = ["out"] }, { when = "body.n > 5", to = ["big"] }]', 1),
+        ('{ table = "ways.csv", on = "body.n", otherwise = { to = ["out"] } }', 0),
+    ],
+)
+async def test_a_null_field_takes_no_way_that_is_meant_for_other_values(tmp_path, cases, count):
+    text = CONFIG.replace('STEPS, { write = "json" }], to = ["out"]', f"{JSON}{CONVERT}], cases = {cases}")
+    config = load(write_config(tmp_path, text + 'target.big.memory = "big"', TABLES), registry())
+    async with open_config_harness(config, registry(), tmp_path) as bus:
+        for raw in ("", "7"):
+            await bus.send("r", json.dumps({"raw": raw}))
+        await bus.settled()
+        assert [len(bus.targets[name].bodies) for name in ("out", "big")] == [count, 1]
 
 
 @pytest.mark.slow
@@ -173,7 +224,7 @@ async def test_hl7_may_omit_a_component_but_not_a_segment(tmp_path):
 async def test_the_rows_of_a_part_get_the_same_nulls_as_single_rows(tmp_path):
     text = CONFIG.replace("STEPS", '{ read = "csv" }, { split = "rows" }, { map = "row" }')
     text = text.replace('target.out.memory = "out"', 'target.out = { file = "out", name = "a.jsonl", append = true }')
-    config = load(write_config(tmp_path, text, {}), registry())
+    config = load(write_config(tmp_path, text, TABLES), registry())
     async with open_config_harness(config, registry(), tmp_path, real=["out"]) as bus:
         await bus.send("r", "sku,qty\n" + "A,1\nB,\n" * 20 + "C,n/a\n")
         await bus.settled()
