@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from esb.config.contracts.folder import ContractFolder
 from esb.config.model import Config
 from esb.config.route_graph import RouteGraph
-from esb.config.single_fields import find_single_fields
+from esb.config.single_fields import find_single_fields, find_text_fields
 from esb.config.specs.components import ComponentSpec, Place, StepSpec
 from esb.config.specs.routes import RouteSpec
 from esb.config.ways import responders_of, steps_of, with_changed_steps, with_linked_targets
@@ -61,16 +61,17 @@ class _RouteSchemas:
         if step.inner:
             return replace(step, inner=tuple(self._in_steps(inner, before) for inner in step.inner))
         if described := {name: peers for name in step.callees if (peers := _peers_of(self._config, [name]))}:
-            return replace(step, described_by=described, single_fields=self._single_fields)
+            return replace(step, described_by=described, single_fields=self._single_fields, text_fields=self._texts)
         if self._makes_only_xml or not _reads_xml(step):
             return step
         checks = filter(_checks, (*takewhile(_keeps_body, before[::-1]), *takewhile(_keeps_body, after)))
         names = [step.effect.shape] if step.effect.shape else [str(check.effect.contract) for check in checks]
         schema = next(filter(self._is_xml_schema, names), None)
         if schema is not None:
-            return self._with_lists(replace(step, options=replace(step.options, shape=schema)))
+            texts = None if step.effect.shape else self._texts
+            return self._with_lists(replace(step, options=replace(step.options, shape=schema), text_fields=texts))
         if self._peers and not step.effect.shape and all(map(_keeps_body, before)):
-            return self._with_lists(replace(step, described_by={"": self._peers}))
+            return self._with_lists(replace(step, described_by={"": self._peers}, text_fields=self._texts))
         return step
 
     def _is_xml_schema(self, name: str) -> bool:
@@ -86,6 +87,10 @@ class _RouteSchemas:
     @cached_property
     def _single_fields(self) -> frozenset[str]:
         return find_single_fields(self._config, self._graph.reached([self._route.name]))
+
+    @cached_property
+    def _texts(self) -> frozenset[str]:
+        return find_text_fields(self._config, self._graph.reached([self._route.name]))
 
 
 def _makes_only_xml(steps: Sequence[StepSpec]) -> bool:

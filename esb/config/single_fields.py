@@ -1,6 +1,6 @@
 """Finds the fields that a route uses as single values, as `Name` in `Party.Name == "x"` and `Party` in `Party.Name`."""
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
@@ -33,6 +33,7 @@ from esb.groups import group_pairs
 from esb.plugin.option_types import Template
 
 _TAKE_LISTS: Final = frozenset(("size", "toJson", "toXml", "type", "isBlank", "required"))
+_TAKE_BOOLEANS: Final = frozenset(("==", "!=", "in", "!", "bool"))
 
 
 class Use(NamedTuple):
@@ -45,12 +46,26 @@ class Use(NamedTuple):
 
 def find_single_fields(config: Config, routes: Sequence[RouteSpec]) -> frozenset[str]:
     """Returns the names, without prefixes, of the fields that these routes use as single values."""
+    return _find_fields(config, routes, _single_parts, with_results=True)
+
+
+def find_text_fields(config: Config, routes: Sequence[RouteSpec]) -> frozenset[str]:
+    """Returns the names of the fields that these routes join, or pass to a function that takes no boolean."""
+    return _find_fields(config, routes, _text_parts, with_results=False)
+
+
+def _find_fields(
+    config: Config, routes: Sequence[RouteSpec], parts_of: Callable[[Any], Sequence[Any]], *, with_results: bool
+) -> frozenset[str]:
+    """The names in the `parts_of` all nodes, and those that they are copied from. `with_results` adds the results that
+    must be single values.
+    """
     names: set[str] = set()
     copies: list[tuple[str, str]] = []
     for use in {use for route in routes for use in _uses_in(config, route)}:
         with suppress(ExpressionProblems):  # the linter reports them
             tree = parse(use.text)
-            parts = [part for node in walk(tree) for part in _single_parts(node)] + [tree] * use.is_single
+            parts = [part for node in walk(tree) for part in parts_of(node)] + [tree] * (with_results and use.is_single)
             names.update(name for part in parts for name in _names_of(part))
             copies += ((use.name, name) for name in _names_of(tree))
     sources = group_pairs(copies)
@@ -114,6 +129,10 @@ def _single_parts(node: Any) -> Sequence[Any]:
             function = SHIPPED_FUNCTIONS.get(name) or SHIPPED_FUNCTIONS.get(f"lists.{name}")
             return [part for at, part in enumerate(given) if not (function and function.wants_list(at, len(given)))]
     return ()
+
+
+def _text_parts(node: Any) -> Sequence[Any]:
+    return _single_parts(node) if isinstance(node, Call) and node.name not in _TAKE_BOOLEANS else ()
 
 
 def _names_of(node: Any) -> list[str]:

@@ -214,6 +214,7 @@ def _tree_types(options: ReadOptions, codec: Codec, context: Context) -> TreeTyp
         else [_path_in_tree(path, rules, "arrays") for path in options.arrays or ()],
         namespaces=_namespaces(options, context),
         single_fields=context.single_fields,
+        text_fields=context.text_fields,
     )
 
 

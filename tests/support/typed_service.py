@@ -5,11 +5,14 @@ import re
 XS = 'xmlns:xs="http://www.w3.org/2001/XMLSchema" xmlns:t="urn:t"'
 SCHEMA = f"""<xs:schema {XS} targetNamespace="urn:t" elementFormDefault="qualified">
 <xs:simpleType name="Digit"><xs:restriction base="xs:boolean"><xs:pattern value="0|1"/></xs:restriction></xs:simpleType>
+<xs:simpleType name="Zip">
+  <xs:restriction base="xs:integer"><xs:pattern value="[0-9]{{5}}"/></xs:restriction></xs:simpleType>
 <xs:element name="Ask"><xs:complexType><xs:sequence><xs:element name="No" type="xs:string"/>
   <xs:element name="Rush" type="xs:boolean" minOccurs="0"/></xs:sequence></xs:complexType></xs:element>
 <xs:element name="R"><xs:complexType><xs:sequence>
   <xs:element name="Ok" type="xs:boolean"/><xs:element name="Word" type="xs:string"/>
   <xs:element name="Digit" type="t:Digit"/><xs:element name="Count" type="xs:int" minOccurs="0"/>
+  <xs:element name="Zip" type="t:Zip" minOccurs="0"/>
   <xs:element name="Maybe" type="xs:boolean" minOccurs="0" nillable="true"/>
   <xs:element name="Flag" type="xs:boolean" minOccurs="0" maxOccurs="unbounded"/>
   <xs:element name="Signed" minOccurs="0"><xs:complexType><xs:simpleContent><xs:extension base="xs:boolean">

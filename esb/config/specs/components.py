@@ -231,6 +231,7 @@ class StepSpec(ComponentSpec, frozen=True, kw_only=True):
     promises: Mapping[str, Promise] = {}  # that hold for all its requests to a target
     described_by: Mapping[str, tuple[Place, ...]] = {}  # the sources and targets that give its `Context.schemas`
     single_fields: frozenset[str] = frozenset()  # see `Context`
+    text_fields: frozenset[str] | None = None  # see `Context`
 
     @property
     def maps(self) -> tuple[str, ...]:

@@ -27,6 +27,7 @@ _MAX_NAMES: Final = 500
 """The names that one place remembers, and their characters. A sender can invent any number of names."""
 _LOST_LETTERS: Final = re.compile(r"\s*(?:\+|-?0[0-9]|[01]\s*$)").match
 """A plus, a leading zero, and the digits of a boolean."""
+_PADDED: Final = re.compile(r"\s*(?:\+|-?0[0-9])").match
 _OF_SHAPE: Final[Mapping[str, FieldType]] = frozendict(
     text="text",
     int="int",
@@ -47,6 +48,8 @@ class TypeReading(Struct, frozen=True, eq=False):
     - `has_one_form`: the shape also decides which fields are lists.
     - `prefixes` are those of the names, by namespace.
     - `single_fields` are the names of which the shape makes no list.
+    - `text_fields` are the names that the route uses as strings. They are None if the user has named the shape; any
+      other shape leaves codes as they are.
     - `makes_objects`: with one form, an XML element that may have attributes is always an object.
     - `respelled` has the names of the fields of which the shape has ever made a value with other characters.
     """
@@ -59,6 +62,7 @@ class TypeReading(Struct, frozen=True, eq=False):
     has_one_form: bool = False
     prefixes: Mapping[str, str] = {}
     single_fields: frozenset[str] = frozenset()
+    text_fields: frozenset[str] | None = None
     makes_objects: bool = True
     places: dict[tuple[Shape, Paths, bool | None, str, Arrays], TreeTypes] = {}
     respelled: set[str] = set()
@@ -118,6 +122,7 @@ class TreeTypes:
         arrays: Sequence[str] | Literal["shape"] = (),
         namespaces: Mapping[str, str] = {},
         single_fields: frozenset[str] = frozenset(),
+        text_fields: frozenset[str] | None = None,
         makes_objects: bool = True,
     ) -> TreeTypes:
         """Returns the types that a read step declares for the whole body.
@@ -136,6 +141,7 @@ class TreeTypes:
             has_one_form=arrays == "shape",
             prefixes=prefixes,
             single_fields=single_fields,
+            text_fields=text_fields,
             makes_objects=makes_objects,
         )
         return reading.place(shape, tuple(types.items()), arrays=Arrays.of(() if arrays == "shape" else arrays))
@@ -223,9 +229,16 @@ class TreeTypes:
         elif makes_objects and type(value) is dict and self._shape.type == "text" and self._shape.fields():
             value = {**value, TEXT_KEY: value.get(TEXT_KEY, "")}
         is_of_rows = self._is_body and type(value) is dict and list(value) == [self._rules.messages or "rows"]
+        adds_none = is_of_rows or (self.reading.text_fields is not None and self._has_unknown_items(value))
         for name in self._lists:
-            value = with_list(value, name.removesuffix(ALWAYS) if is_of_rows else name, is_xml=self._rules.xml)
+            value = with_list(value, name.removesuffix(ALWAYS) if adds_none else name, is_xml=self._rules.xml)
         return value
+
+    def _has_unknown_items(self, value: Any) -> bool:
+        """Whether an element has an undeclared object or list, which may be an absent list under a new name."""
+        if not self._lists or type(value) is not dict:
+            return False
+        return any(type(item) in (dict, list) and self._field(key) is None for key, item in value.items())
 
     @cached_property
     def _lists(self) -> list[str]:
@@ -245,6 +258,8 @@ class TreeTypes:
     def _typed(self, value: Any, path: str) -> Any:
         if self._type is None or value is None or (self._type == "date" and isinstance(value, TimeText)):
             return value
+        if self.reading.text_fields is not None and self._is_code(value, self.reading.text_fields):
+            return value
         try:
             typed = self.reading.convert(value, self._type, self._forms)
         except ValueError as error:
@@ -258,6 +273,18 @@ class TreeTypes:
         if isinstance(value, str) and _LOST_LETTERS(value) and value.strip() != str(typed):
             self.reading.respelled.add(self._name)
         return typed
+
+    def _is_code(self, value: Any, text_fields: frozenset[str]) -> bool:
+        """Whether the letters of a value matter: those of a whole number with a pattern, of a number with a plus or a
+        leading zero, and the digit of a boolean that the route uses as a string.
+        """
+        if self._is_declared or not isinstance(value, str):
+            return False
+        if self._type == "bool":
+            return self._name in text_fields and value.strip().isdigit()
+        if self._type == "int" and "pattern" in self._shape.limits:
+            return True
+        return self._type in ("int", "decimal") and _PADDED(value) is not None
 
     def _field(self, key: str) -> TreeTypes | None:
         if key in self._fields:

@@ -20,7 +20,7 @@ REQUEST = """with = { No = '"1"' }, into = "body.a\""""
 ENRICH = f'{{ enrich = "bank", {REQUEST} }}'
 CHECKED = '{ read = "xml" }, { check = "r@1" }'
 NEXT = f"""[route.next]\nfrom = {{ route = true }}\ndo = [{{ read = "xml" }}, {JSON}]\nto = ["out"]"""
-CODES = BEGIN.replace(">no<", ">007<") + "<Count>007</Count></R>"
+CODES = BEGIN.replace(">no<", ">007<") + "<Count>7</Count></R>"
 SHORT = {"@test": False, "Ok": False, "Word": "no", "Digit": False, "Flag": [], "Line": []}
 TYPED = [
     {**SHORT, "Word": "007", "Count": 7},
@@ -72,6 +72,38 @@ async def test_the_request_of_a_soap_source_has_its_types() -> None:
     assert sent == [b'{"Ask":{"No":"007","Rush":false}}']
 
 
+@pytest.mark.parametrize("way", ["enrich", "check", "shape"])
+async def test_a_code_keeps_its_letters_unless_the_read_names_the_shape(way: str) -> None:
+    config, message, keys = WAYS[way]
+    pairs = (("007", "01067"), ("+49", "10115"), ("0", "10115"))
+    documents = (f"{BEGIN}<Count>{count}</Count><Zip>{code}</Zip></R>" for count, code in pairs)
+    trees: list[Any] = list(map(json.loads, await sent_by(config, *documents, message=message)))
+    for key in (*keys, "R"):
+        trees = [tree[key] for tree in trees]
+    numbers = [(7, 1067), (49, 10115), (0, 10115)]
+    assert [(tree["Count"], tree["Zip"]) for tree in trees] == (
+        numbers if way == "shape" else [*pairs[:2], (0, "10115")]
+    )
+
+
+@pytest.mark.parametrize("is_response", [True, False])
+async def test_a_value_that_is_used_as_a_string_keeps_its_result(is_response: bool) -> None:
+    tests = (
+        'string(R.Digit) == "0", R.Count.startsWith("00"), R.Count == 7, "x" + R.Digit == "x0", R.Digit == false, !R.Ok'
+    )
+    more = f"[map.m]\nx = '[{tests}]'\nok = 'R.Ok'".replace("R.", "body.a.R." if is_response else "body.R.")
+    after = f'{{ map = "m" }}, {JSON}'
+    config = asking(ENRICH, after, more) if is_response else config_of(f"{CHECKED}, {after}", more)
+    (sent,) = await sent_by(config, f"{BEGIN}<Count>007</Count></R>", message="{}" * is_response)
+    assert json.loads(sent) == {"x": [True] * 6, "ok": False}
+
+
+async def test_a_list_whose_items_may_have_another_name_is_not_taken_for_empty() -> None:
+    config = asking(ENRICH, f'{{ map = "m" }}, {JSON}', "[map.m]\nlines = 'body.a.R.Line'")
+    renamed = f"{BEGIN}<Article><Sku>a</Sku></Article></R>"
+    assert await sent_by(config, renamed, f"{BEGIN}<New>1</New></R>", message="{}") == [b'{"lines":[]}']
+
+
 async def test_own_types_and_arrays_win() -> None:
     read = '{ read = "xml", types = { "R.Ok" = "text", "R.Word" = "int" }, arrays = [] }'
     (sent,) = await sent_by(config_of(f'{read}, {{ check = "r@1" }}, {JSON}'), CODES)
@@ -108,7 +140,7 @@ async def test_conditions_on_texts_and_on_single_elements_keep_their_results(is_
 )
 async def test_xml_that_is_passed_on_keeps_its_letters(steps: str, message: str) -> None:
     (sent,) = await sent_by(config_of(steps), CODES, message=message)
-    assert b"<Digit>0</Digit><Count>007</Count></R>" in sent
+    assert b"<Digit>0</Digit><Count>7</Count></R>" in sent
 
 
 def test_an_element_that_is_compared_and_also_written_whole_asks_for_a_line(tmp_path: Path) -> None:

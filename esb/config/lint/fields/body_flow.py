@@ -314,7 +314,8 @@ class BodyFlow:
         types = (
             step.options.codec_options.get("types") or getattr(step.options, "types", ()) for step in self._schema_reads
         )
-        return ShapedBody(body.fields.shape, {path.rpartition(".")[2] for paths in types for path in paths})
+        typed = {path.rpartition(".")[2] for paths in types for path in paths}
+        return ShapedBody(body.fields.shape, typed, all(step.text_fields is not None for step in self._schema_reads))
 
     def _check_amounts(self, write: StepSpec, body: BodyState) -> None:
         """Warns of amounts that a write step outputs as text and not as numbers, because their schema declares

@@ -34,17 +34,18 @@ class ListedNames(Struct, frozen=True):
 
 class ShapedBody(Struct, frozen=True):
     """A body that a read has typed by a schema, with the checks for surprising types. `typed` are the last names of the
-    paths in the read's `types`.
+    paths in the read's `types`. `keeps_zeros`: no read names the schema, so codes keep their letters.
     """
 
     shape: Shape
     typed: Collection[str]
+    keeps_zeros: bool
 
     def advise(self, tree: Any, known: Mapping[str, Names], *, is_text: bool = False) -> Iterator[Advice]:
         """Yields W443 where an expression compares amounts that are strings, or uses as text a code that has lost its
         leading zeros. `is_text` says that the expression is a placeholder.
         """
-        if is_text and _needs_zeros(self._shape_of(tree, known)):
+        if is_text and not self.keeps_zeros and _needs_zeros(self._shape_of(tree, known)):
             yield _lost_zeros(tree)
         for node, variables in nodes_of(tree, known):
             sides = [(side, self._shape_of(side, variables)) for side in node.arguments] if type(node) is Call else []
@@ -53,6 +54,8 @@ class ShapedBody(Struct, frozen=True):
                 message = f"the shape declares {spelling(amount)} as a string, so 6.00 and 6.0000 differ"
                 hint = f"write decimal({spelling(amount)}), or string({spelling(amount)}) for a code"
                 yield Advice("W443", message, hint, node.start, waive_if="the type of the shape is right")
+            elif self.keeps_zeros:
+                continue
             elif sides and node.name in _BY_POSITION and sides[0][1].type == "int":
                 yield _lost_zeros(sides[0][0])
             elif len(sides) == 2 and node.name == "+" and meaning_of_plus(*node.arguments) == "texts":
