@@ -64,9 +64,14 @@ def update_incidents(
     undecided: Collection[FindingKey],
     config: Config,
     now: float,
+    *,
+    is_partial: bool,
 ) -> list[AlertIncident]:
-    """All incidents after one check, each with its due notifications. A finding whose key is `undecided` stays as it
-    is."""
+    """All incidents after one check, each with its due notifications.
+
+    A finding whose key is `undecided` stays as it is. A check that `is_partial` has not seen all held items, so it does
+    not change which of them a channel knows of.
+    """
     of_subject = group_by(findings, lambda finding: finding.subject)
     updated = []
     open_subjects = set()
@@ -74,7 +79,10 @@ def update_incidents(
         if incident.resolved is None:
             open_subjects.add(incident.subject)
             current = _current_findings(incident.findings, of_subject.get(incident.subject, []), undecided, config, now)
-            incident = _with_findings(incident, current, config, now) if current else _resolve(incident, now)
+            if current:
+                incident = _with_findings(incident, current, config, now, is_partial=is_partial)
+            else:
+                incident = _resolve(incident, now)
         updated.append(_without_hopeless_notices(incident, config, now))
     for subject, found in of_subject.items():
         if subject in open_subjects:
@@ -83,7 +91,7 @@ def update_incidents(
         if current:
             name = hashlib.sha256(f"{config.bus.name} {subject} {now}".encode()).hexdigest()[:12]
             opened = AlertIncident(id=name, opened=min(item.since for item in current), revised=0.0, worst=current[0])
-            updated.append(_with_findings(opened, current, config, now))
+            updated.append(_with_findings(opened, current, config, now, is_partial=is_partial))
     return updated
 
 
@@ -115,14 +123,14 @@ def _current_findings(
 
 
 def _with_findings(
-    incident: AlertIncident, findings: tuple[AlertFinding, ...], config: Config, now: float
+    incident: AlertIncident, findings: tuple[AlertFinding, ...], config: Config, now: float, *, is_partial: bool
 ) -> AlertIncident:
     """Returns the incident with these findings, and with the notifications that are due for them."""
     rank = findings[0].rank
-    notified = {
-        name: replace(item, rank=rank, held=_still_held(item.held, _count_held(findings, name, config)))
-        for name, item in incident.notified.items()
-    }
+    notified = {}
+    for name, item in incident.notified.items():
+        known = item.held if is_partial else _still_held(item.held, _count_held(findings, name, config))
+        notified[name] = replace(item, rank=rank, held=known)
     unsent = list(incident.unsent)
     waiting = {notice.channel for notice in incident.unsent}
     # An earlier version has stored its findings without causes, and has told of their items already.
@@ -137,7 +145,8 @@ def _with_findings(
         event = "worsened" if (has_new_cause or is_update) and event in (None, "reminder") else event
         if event is not None and channel not in waiting:  # a notification that waits gets the newest text
             waiting.add(channel)
-            notified[channel] = Notified(now, rank, held, before.updates + is_update)
+            known = before.held if is_partial and event == "reminder" else held
+            notified[channel] = Notified(now, rank, known, before.updates + is_update)
             unsent.append(PendingNotification(channel, event, now))
     worst = findings[0] if rank <= incident.worst.rank else incident.worst
     return replace(incident, findings=findings, worst=worst, notified=notified, unsent=tuple(unsent))

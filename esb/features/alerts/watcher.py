@@ -96,9 +96,8 @@ class AlertWatcher:
         self._trends = Trends()
         self._findings: dict[FindingKey, AlertFinding] = {}
         self._incidents: dict[str, AlertIncident] = {}
-        self._causes: Sequence[
-            HeldCause
-        ] = ()  # no incident stores keys or the names of files, so none needs an erasure
+        # No incident stores keys or the names of files, so none needs an erasure.
+        self._causes: Sequence[HeldCause] = ()
         self._failing_since: float | None = None
 
     async def run(self, released: asyncio.Event) -> None:
@@ -150,7 +149,8 @@ class AlertWatcher:
             for name in config.alerts
         ]
         undecided = {finding.key for item in self._incidents.values() for finding in item.findings}
-        await self._notify(update_incidents(self._incidents.values(), found, undecided, config, now), (), config)
+        updated = update_incidents(self._incidents.values(), found, undecided, config, now, is_partial=True)
+        await self._notify(updated, (), config)
 
     async def _check_figures(self) -> None:
         status = await self._read("/status")
@@ -170,7 +170,9 @@ class AlertWatcher:
         found = [with_held_items(item, self._causes) for item in found]
         dated = date_findings(found, self._findings, now, is_partial=seen.is_partial)
         self._findings = {item.key: item for item in dated}
-        updated = update_incidents(self._incidents.values(), self._findings.values(), undecided, config, now)
+        updated = update_incidents(
+            self._incidents.values(), self._findings.values(), undecided, config, now, is_partial=seen.is_partial
+        )
         await self._notify(updated, lacking, config)
 
     async def _notify(self, updated: Sequence[AlertIncident], lacking: Collection[str], config: Config) -> None:

@@ -27,6 +27,8 @@ from esb.admin.operation.pauses import pause, resume
 from esb.admin.store import disk_usage
 from esb.cli.monitoring.status_problems import list_problems, needs_attention, next_command
 from esb.clock import VirtualClock
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.sqlite import cursor_table
 from esb.errors import Rejected, StoreError, Unavailable
 from esb.features.alerts.endpoints import list_alerts
 from esb.features.alerts.notification import Notification, compose_mail
@@ -586,6 +588,42 @@ async def test_a_row_that_comes_again_is_no_later_failure_unless_both_stay_held(
         assert await bus.events(MINUTE) == []
         assert await poll() == []
         assert await bus.events(1) == ["ops worsened target.api"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("visible", [0, 1])
+@pytest.mark.parametrize("is_upgrade", [False, True])
+async def test_the_items_of_a_worker_that_starts_later_are_no_later_failures(is_upgrade: bool, visible: int) -> None:
+    async with watched(f"dead = 1{AT_ONCE}{KEYED}") as bus:
+
+        async def without_a_worker(path: str) -> Any:
+            found = await group_reader(bus.bus)(path)
+            return found | {
+                "targets": [{**item, "dead": min(item["dead"], visible)} for item in found.get("targets", ())],
+                "causes": [{**item, "count": visible} for item in found.get("causes", ()) if visible],
+                "absent": [{"name": "worker 2", "state": "silent", "since": None}],
+            }
+
+        await refuse_bill(bus, 1)
+        await refuse_bill(bus, 2)
+        assert await bus.events(1) == ["ops opened target.shop"]
+        if is_upgrade:
+            await bus.bus.store.write(forget_held_items)
+        bus.watcher = AlertWatcher(bus.bus, without_a_worker)
+        assert await bus.events(1) == []
+        bus.restart()
+        assert await bus.events(1) + await bus.events(1) == []
+        await refuse_bill(bus, 3)
+        assert await bus.events(1) == ["ops worsened target.shop"]
+
+
+def forget_held_items(transaction: Transaction) -> None:
+    """Gives the stored incidents the form of an earlier release."""
+    for name, saved in cursor_table.read_all(transaction.db, "alert incidents").items():
+        incident = json.loads(saved)
+        for item in (*incident["findings"], *incident["notified"].values()):
+            del item["held"]
+        cursor_table.save(transaction.db, "alert incidents", name, json.dumps(incident).encode())
 
 
 @pytest.mark.slow
