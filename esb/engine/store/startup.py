@@ -13,7 +13,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from esb.clock import Clock, SystemClock
-from esb.engine.store import crash_history, restored_copy
+from esb.engine.store import crash_history, earlier_messages, restored_copy
 from esb.engine.store.crash_history import Suspect
 from esb.engine.store.encryption import resealing
 from esb.engine.store.encryption.key_records import StoreKeys, read_keys
@@ -106,6 +106,7 @@ def begin_run(
     transaction = Transaction(db, numbers, clock.now())
     poisoned = _count_crashes(transaction, journal)
     _divide_older_parts(transaction)
+    earlier_messages.save_last_earlier(db)
     _shift_due_times(transaction)
     if not clean and db.execute("SELECT boot FROM node").fetchone()[0] not in (None, _boot_id()):
         count_crashes(transaction, (), [("machine", "")])  # the journal of the work in progress is not synced

@@ -55,7 +55,7 @@ async def test_all_stores_are_copied_as_they_are_while_none_is_written_r27(tmp_p
             writing.execute("COMMIT")
         await copying
         assert not is_locked(worker_folder(data, 1))
-    assert rows_of(worker_folder(tmp_path / "copy", 2), "SELECT source FROM cursor") == [("a",)]
+    assert rows_of(worker_folder(tmp_path / "copy", 2), "SELECT source FROM cursor WHERE name = ''") == [("a",)]
 
 
 @pytest.mark.slow

@@ -2,6 +2,7 @@
 
 from typing import Final, Literal
 
+from esb.engine.store.earlier_messages import is_of_earlier_release
 from esb.engine.store.outbox import transitions
 from esb.engine.store.outbox.hold_history import add_note
 from esb.engine.store.outbox.transaction import Transaction
@@ -25,13 +26,17 @@ def end_replaced(transaction: Transaction, row: int, *, is_message: bool, cause:
     """Ends a held item as superseded by the one with the id `newer`, and returns whether it has.
 
     An item stays if a person has edited it, if it is a repair that was held back, or if a caller or a group waits for
-    it. It must be in no line. It keeps its reason, by which its row is recognised when the sender returns it.
+    it. An item of an earlier release ends only for its repeat, which a person can send in its place.
+
+    It must be in no line. It keeps its reason, by which its row is recognised when the sender returns it.
     """
     db = transaction.db
     found = db.execute(_OF_MESSAGE if is_message else _OF_DELIVERY, (row,)).fetchone()
     if found is None or (is_message and is_awaited(db, row)):
         return False
     message, reason = found
+    if cause == "overwritten" and is_of_earlier_release(db, message):
+        return False
     if is_message:
         transitions.end_message(transaction, row, "superseded", reason, cause)
     else:
