@@ -296,7 +296,7 @@ def test_explain_shows_the_case_that_failed_and_those_asked_before_it(shop: str)
         f"  x case     big: {wrong}",
         f'      x because  body.Order.Total > 100 gives: {wrong} (body.Order.Total is "much")',
         "    once: 1",
-        f"=> quarantined M259 {wrong}",
+        f"=> quarantined M259 body.Order.Total: {wrong}",
     ]
 
 

@@ -28,12 +28,13 @@ EXCEPTIONS = {
         _describe""",
     "a library or a server gives only a text": """SaxonTransform._describe PermanentLocks.acquire _advise
         DriverErrors.__aexit__ FtpSession.size _login_error ClientConnection.connection_lost ServerConnection.handle_error
-        Mailbox._open Mailbox._log_in DirectorySession.bind _find_argument_hint _blame_headers""",
+        Mailbox._open Mailbox._log_in DirectorySession.bind _find_argument_hint _blame_headers
+        CsvReader._mend""",
     "a part of the text goes into another text": """read_window _parse_quantity SectionReader.quantity
         _check_time_limits check_match _describe _findings _name_error resolve shorten find_suggested_place""",
     "the same words are not shown twice": """_is_repeated _halt_line list_other_titles _is_cause_of _join_rows
         message.html supersede_failures read_failed_calls with_place
-        UnstoredRequest._supersede_failure _ListWriter._read_bodies _print_dead_letter""",
+        UnstoredRequest._supersede_failure _ListWriter._read_bodies _print_dead_letter HoldHints.describe""",
     "adapters report their health as text, and one outage is shown once": "_is_unreachable _root_cause",
     "a stored notice decides on a button, and the text only completes it": "with_source_notices",
     "a title quotes only what its redacted reason shows": "make_title find_example _describe_doubt",

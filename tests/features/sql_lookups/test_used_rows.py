@@ -286,7 +286,7 @@ async def test_a_message_whose_former_key_does_not_fit_the_newest_rows_is_held(t
         refresh(shop.bus.config)
         await shop.advance(120)
         states = await shop.bus.store.query(lambda db: db.execute("SELECT state FROM message").fetchall())
-        assert states == [("unmatched",)]
+        assert states == [("quarantined",)]
 
 
 async def test_the_used_rows_of_a_split_message_are_deleted_with_its_body(tmp_path: Path) -> None:

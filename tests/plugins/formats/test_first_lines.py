@@ -47,9 +47,10 @@ def test_a_first_line_like_the_rows_below_it_stays_a_row(text: str, form: str) -
 
 
 @pytest.mark.parametrize("form", ["csv", "xlsx"])
-@pytest.mark.parametrize("header", ["sku,2026,2027", "sku,36,38", "sku,2027-01,2027-02", "sku,Q1,Q2", "sku,qty,100"])
+@pytest.mark.parametrize("header", ["sku,2026,2027", "sku,36,38,40", "sku,2027-01,2027-02", "sku,Q1,Q2", "sku,qty,100"])
 def test_years_sizes_and_months_are_names(header: str, form: str) -> None:
-    assert list(read(f"{header}\nA1,5,7\nA2,1,2\n", form)[0]) == header.split(",")
+    counts = ",7" * header.count(",")
+    assert list(read(f"{header}\nA1{counts}\nA2{counts}\n", form)[0]) == header.split(",")
 
 
 @pytest.mark.parametrize("form", ["csv", "xlsx"])

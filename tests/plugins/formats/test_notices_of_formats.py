@@ -49,11 +49,17 @@ async def test_a_quote_that_is_written_behind_the_escape(options: str) -> None:
     assert await outcome(steps, '{"a": "5,"}') == b'a\r\n"5,"\r\n'
 
 
-@pytest.mark.parametrize("body", ['a,b\n1,\t"x"\n', 'a,b\n "x",1\n', 'a,\xa0"x"\n1,2\n'])
+@pytest.mark.parametrize("body", ['a,b\n1,\t"x"\n', 'a,\xa0"x"\n1,2\n'])
 async def test_white_space_before_a_quote_is_refused_until_the_read_keeps_it(body: str) -> None:
     assert await outcome('{ read = "csv" }' + JSON, body) == b""
     sent = await outcome('{ read = "csv", spaces = "keep" }' + JSON, body)
     assert b'\\"x\\"' in sent
+
+
+async def test_a_space_before_a_quote_is_skipped_unless_the_read_keeps_it() -> None:
+    body = 'a,b\n "x",1\n'
+    assert b'"a":"x"' in await outcome('{ read = "csv" }' + JSON, body)
+    assert b'\\"x\\"' in await outcome('{ read = "csv", spaces = "keep" }' + JSON, body)
 
 
 @pytest.mark.parametrize(

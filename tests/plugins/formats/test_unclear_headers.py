@@ -175,7 +175,13 @@ def test_a_table_of_the_configuration_ignores_spaces_within_the_quotes_of_a_name
 @in_each_format
 @pytest.mark.parametrize(
     "text",
-    ["id,10,20\nA,20,10", "who,A,B\nJo,B,A", "who,red,blue\n,red,blue", "name,type,size\ntype,name,4", "a,b\nA,B"],
+    [
+        "id,10,20,30\nA,20,30,10",
+        "who,A,B\nJo,B,A",
+        "who,red,blue\n,red,blue",
+        "name,type,size\ntype,name,4",
+        "a,b\nA,B",
+    ],
 )
 def test_a_row_may_have_names_of_columns_as_values(form, text):
     assert len(CODECS[form]().decode(file_of(text, form)).tree["rows"]) == 1
