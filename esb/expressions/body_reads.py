@@ -46,7 +46,7 @@ BODY: Final[Variables] = {"body": frozenset({BodyReference(())})}
 
 _MAX_REFERENCES: Final = 32
 """A value that may be more fields is not followed: each computed index doubles their number."""
-_GUARDS: Final = ("has", "default", "optional", "presence")
+GUARDS: Final = ("has", "default", "optional", "presence")
 _PASS_ALL: Final = frozenset({"dyn", "optional.of", "optional.ofNonZeroValue", "value", "orValue", "or", "+", "zip"})
 """Functions whose result is made of their arguments as they are."""
 _PASS_FIRST: Final = frozenset({"required", "flatten", "slice", "reverse", "first", "last", "take", "chunk"})
@@ -237,7 +237,7 @@ class ReadCollector:
         return owner | self._computed(names, variables)
 
     def _macro(self, node: Macro, variables: Variables) -> Value:
-        if node.name in _GUARDS:
+        if node.name in GUARDS:
             with self._guarded(True):
                 value = self._any_of((node.operand, *node.arguments[:-1]), variables)
             value |= self._any_of(node.arguments[-1:], variables)

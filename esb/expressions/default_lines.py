@@ -9,6 +9,7 @@ from itertools import takewhile
 from typing import Any, Final, Literal, NamedTuple
 
 from esb.errors import ExpressionError, MessageError, MissingField
+from esb.expressions.body_reads import GUARDS
 from esb.expressions.empty_values import leaves_undecided
 from esb.expressions.no_value import has_no_text
 from esb.expressions.null_fields import find_subject
@@ -24,7 +25,6 @@ Role = Literal["field", "value", "condition", "number", "text", "name"]
 _FALLBACKS: Final[Mapping[Role, Any]] = frozendict(
     {"field": None, "value": None, "condition": False, "number": 0, "text": "", "name": "none"}
 )
-_GUARDS: Final = ("has", "default", "optional", "presence")
 _CALCULATIONS: Final = ("+", "-", "*", "/", "%", "-_", "<", "<=", ">", ">=")
 _OF_NUMBERS: Final = ("int", "uint", "decimal", "double", "round", "roundEven", "abs", "floor", "ceil")
 _TIMES: Final = ("day", "timestamp", "duration")
@@ -126,7 +126,7 @@ def _unguarded(nodes: Ancestry) -> Iterator[Ancestry]:
     node = nodes[0]
     if isinstance(node, Call) and node.name == "required":
         return
-    is_guard = isinstance(node, Macro) and node.name in _GUARDS
+    is_guard = isinstance(node, Macro) and node.name in GUARDS
     parts = node.arguments if is_guard else children(node)
     for part in parts:
         if hasattr(part, "start"):
