@@ -94,9 +94,13 @@ def test_the_list_of_commands_is_shown_without_loading_what_a_bus_needs() -> Non
 
 @pytest.mark.slow
 def test_the_commands_for_messages_and_held_items_do_not_load_the_engine() -> None:
-    look = (
-        "import sys, esb.cli.monitoring.messages, esb.cli.repair.dead_letters; print('esb.engine.bus' in sys.modules)"
-    )
+    look = """
+import sys
+from esb.plugin.lazy_imports import import_lazily
+import_lazily()  # as `main` does
+import esb.cli.monitoring.messages, esb.cli.repair.dead_letters
+print('esb.engine.bus' in sys.modules)
+"""
     output = subprocess.run([sys.executable, "-c", look], capture_output=True, text=True, check=True)
     assert output.stdout.strip() == "False"
 
