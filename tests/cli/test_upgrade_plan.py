@@ -285,7 +285,7 @@ async def test_the_lines_to_write_are_printed_until_no_finding_blocks_and_nothin
     shop.edit(("[target.stock]", "[target.stock]\nsafe_to_repeat = false"))
     held = await plan()
     assert held.exit_code == 1
-    assert re.search(r"routes.toml:\d+ \[route.counts] W481 .* write decimal\(x\)", held.output)
+    assert re.search(r"routes.toml:\d+ \[route.counts] W481 .* write decimal\(body\.n\)", held.output)
     waiver = held.output.partition("add:\n")[2].partition("next: ")[0].replace('""', '"meant"')
     shop.edit(("[route.counts]", f"{waiver}[route.counts]"))
     assert (await plan()).exit_code == 0

@@ -42,7 +42,14 @@ class Change:
         )
 
 
-CHANGES: list[Change] = []
+CHANGES = [
+    Change(
+        "a later failure with a known cause was told only by a reminder",
+        Week("xml", 0),
+        was=r"alerts: \w+ reminder",
+        now=r"alerts: \w+ worsened",
+    )
+]
 
 BROKEN_BY_0_6 = [
     ("a half-booked order is dropped", Week("booking", 2), "held: quarantine", "caller of .* gets 422"),

@@ -162,10 +162,13 @@ def _is_lack(error: MessageError) -> bool:
 
 
 def _programs_of(step: CompiledStep, environment: Environment) -> Iterator[tuple[ExpressionProgram, Role]]:
-    """Yields the expressions in the options of a step, each with the role of its result."""
+    """Yields the expressions in the options of a step, each with the role of its result.
+
+    The templates of a split or a fold are keys. A default there would join messages that have nothing in common.
+    """
     for path, value in leaves(step.spec.options):
         with suppress(ExpressionProblems):
-            if isinstance(value, Template):
+            if isinstance(value, Template) and step.kind not in ("split", "fold"):
                 segments = environment.compile_template(value).segments
                 role: Role = "name" if step.effect.lookup or step.request_targets else "text"
                 yield from ((part, role) for part in segments if not isinstance(part, str))
