@@ -28,7 +28,6 @@ class ResponseTrees:
                 arrays="shape" if arrays is None else (),
                 single_fields=context.single_fields,
                 text_fields=context.text_fields,
-                makes_objects=False,  # a map would copy the object, because the body need not be XML
             )
             for name, schema in context.schemas.items()
         }

@@ -1,14 +1,18 @@
 """The last release and today's code convert the same documents. The output must be equal, byte for byte. Errors and
 notices must have the same codes and places."""
 
+import ast
+import json
 import re
 import tempfile
+import tomllib
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from decimal import Decimal
 from functools import partial
 from pathlib import Path
 from random import Random
+from typing import Any
 
 import pytest
 from support import document_trials as trials
@@ -22,6 +26,10 @@ pytestmark = pytest.mark.slow
 SAMPLE_SHARE = 0.05
 NAMED_CHARSET = re.compile(r"; charset=(?:windows-1252|iso-8859-15?|utf-16|us-ascii)(?=', \{)")
 """The last release leaves the charset out of most media types."""
+SHAPED_READ = {"read": "xml", "shape": "order@1"}
+REPEATING = ("OrderLine", "ItemProperty")
+"""The elements that may repeat in that schema."""
+SENT_JSON = re.compile(r"""b'\{.*\}'(?=, ')""")
 
 Generator = Callable[[Draw], Iterator[Project]]
 
@@ -71,6 +79,33 @@ def has_refused_space(body: bytes, was: str) -> bool:
     return "M210" in was and re.search(rb'(^|[;\r\n]) "a"', body) is not None
 
 
+def names_held_field(was: str, now: str) -> bool:
+    """Whether both hold the message of a call, and only today's code names its argument."""
+    return was.startswith("quarantined [") and was == re.sub(r"(?:, )?'body\.a'\]$", "]", now)
+
+
+def has_null_for_empty(body: bytes, was: str, now: str) -> bool:
+    """Whether the last release has held an order with an empty tax category, whose rate is now null."""
+    is_sent = now.startswith("done [] | delivered []") and '"vat":null' in now
+    return was == "quarantined []" and is_sent and b"<cac:ClassifiedTaxCategory/>" in body
+
+
+def without_short_lists(fields: list[tuple[str, Any]]) -> Any:
+    """An object of JSON as it is without a schema: a repeating element is a list only if it occurs several times."""
+    kept = [(name, value) for name, value in fields if name not in REPEATING or value != []]
+    is_list_of_one = {name: name in REPEATING and type(value) is list and len(value) == 1 for name, value in kept}
+    return {name: value[0] if is_list_of_one[name] else value for name, value in kept} or ""
+
+
+def has_lists_of_schema(route: dict[str, Any], was: str, now: str) -> bool:
+    """Whether a read with a schema differs only in the lists of the elements that may repeat."""
+
+    def shorten(sent: re.Match[str]) -> str:
+        return repr(json.loads(ast.literal_eval(sent[0]), object_pairs_hook=without_short_lists, parse_float=Decimal))
+
+    return SHAPED_READ in route.get("do", ()) and SENT_JSON.sub(shorten, was) == SENT_JSON.sub(shorten, now)
+
+
 def assert_same_results(releases: Sequence[Release], generate: Generator, draw: Draw, root: Path) -> None:
     """A failure names the folder of the configuration, which then has each message that differs as a file."""
     differences = []
@@ -82,10 +117,13 @@ def assert_same_results(releases: Sequence[Release], generate: Generator, draw: 
             before, after = pool.map(partial(run_project, project=project, folder=folder), releases)
         old_results += before.values()
         bodies = {f"{name}-{at}": body for name, sent in project.bodies.items() for at, body in enumerate(sent)}
+        routes = tomllib.loads((folder / "routes.toml").read_text())["route"]
         for label, was in before.items():
             now = after.get(label, "")
             body = bodies.get(label, b"")
-            if has_refused_space(body, was):
+            if has_refused_space(body, was) or names_held_field(was, now) or has_null_for_empty(body, was, now):
+                continue
+            if has_lists_of_schema(routes.get(label.rpartition("-")[0], {}), was, now):
                 continue
             if was not in (now, NAMED_CHARSET.sub("", now)) and not is_intended_hold(body, was, now):
                 (folder / label).write_bytes(body)

@@ -230,7 +230,7 @@ class StepSpec(ComponentSpec, frozen=True, kw_only=True):
     request_maps: tuple[str, ...] = ()  # the maps that make its requests
     promises: Mapping[str, Promise] = {}  # that hold for all its requests to a target
     described_by: Mapping[str, tuple[Place, ...]] = {}  # the sources and targets that give its `Context.schemas`
-    single_fields: frozenset[str] = frozenset()  # see `Context`
+    single_fields: frozenset[str] | None = None  # see `Context`
     text_fields: frozenset[str] | None = None  # see `Context`
 
     @property

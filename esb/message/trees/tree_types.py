@@ -47,10 +47,10 @@ class TypeReading(Struct, frozen=True, eq=False):
       are the user's own word.
     - `has_one_form`: the shape also decides which fields are lists.
     - `prefixes` are those of the names, by namespace.
-    - `single_fields` are the names of which the shape makes no list.
+    - `single_fields` are the names of which the shape makes no list. They are None if the user has written `arrays`.
+      Only then can an XML element become an object because it may have attributes.
     - `text_fields` are the names that the route uses as strings. They are None if the user has named the shape; any
       other shape leaves codes as they are.
-    - `makes_objects`: with one form, an XML element that may have attributes is always an object.
     - `respelled` has the names of the fields of which the shape has ever made a value with other characters.
     """
 
@@ -61,9 +61,8 @@ class TypeReading(Struct, frozen=True, eq=False):
     has_counts: bool
     has_one_form: bool = False
     prefixes: Mapping[str, str] = {}
-    single_fields: frozenset[str] = frozenset()
+    single_fields: frozenset[str] | None = None
     text_fields: frozenset[str] | None = None
-    makes_objects: bool = True
     places: dict[tuple[Shape, Paths, bool | None, str, Arrays], TreeTypes] = {}
     respelled: set[str] = set()
 
@@ -121,9 +120,8 @@ class TreeTypes:
         has_numbers: bool,
         arrays: Sequence[str] | Literal["shape"] = (),
         namespaces: Mapping[str, str] = {},
-        single_fields: frozenset[str] = frozenset(),
+        single_fields: frozenset[str] | None = None,
         text_fields: frozenset[str] | None = None,
-        makes_objects: bool = True,
     ) -> TreeTypes:
         """Returns the types that a read step declares for the whole body.
 
@@ -142,7 +140,6 @@ class TreeTypes:
             prefixes=prefixes,
             single_fields=single_fields,
             text_fields=text_fields,
-            makes_objects=makes_objects,
         )
         return reading.place(shape, tuple(types.items()), arrays=Arrays.of(() if arrays == "shape" else arrays))
 
@@ -221,9 +218,10 @@ class TreeTypes:
     def _in_form(self, value: Any) -> Any:
         """Returns a value in which the declared fields are lists.
 
-        An XML element that may have attributes or children becomes an object, also if it has none.
+        With the user's own `arrays`, an XML element that may have attributes or children becomes an object, also if it
+        has none.
         """
-        makes_objects = self._rules.xml and self.reading.makes_objects
+        makes_objects = self._rules.xml and self.reading.single_fields is None
         if makes_objects and isinstance(value, str) and self._shape.fields():
             value = {TEXT_KEY: value} if self._shape.type or value.strip() else value if self._lists else {}
         elif makes_objects and type(value) is dict and self._shape.type == "text" and self._shape.fields():
@@ -252,7 +250,7 @@ class TreeTypes:
         if content is not None:  # the fields count the elements of one name in two namespaces together
             tags = (tag.lstrip("{").rpartition("}") for tag in content.names if content.room(tag) > 1)
             names = [f"{prefixes.get(uri, '')}:{name}".lstrip(":") for uri, _, name in tags if name in fields]
-        names = [name for name in names if name.rpartition(":")[2] not in self.reading.single_fields]
+        names = [name for name in names if name.rpartition(":")[2] not in (self.reading.single_fields or ())]
         return [name if self.reading.has_numbers else name + ALWAYS for name in names]
 
     def _typed(self, value: Any, path: str) -> Any:

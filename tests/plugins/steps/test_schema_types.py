@@ -104,6 +104,19 @@ async def test_a_list_whose_items_may_have_another_name_is_not_taken_for_empty()
     assert await sent_by(config, renamed, f"{BEGIN}<New>1</New></R>", message="{}") == [b'{"lines":[]}']
 
 
+@pytest.mark.parametrize("way", ["enrich", "check", "shape", "response route"])
+async def test_an_element_that_only_may_have_attributes_stays_a_plain_value(way: str) -> None:
+    config, message, _ = WAYS[way]
+    plain, with_attribute = await sent_by(config, *DOCUMENTS[1:], message=message)
+    assert b'"Signed":false' in plain
+    assert b'"Signed":{"@by":"a","#text":false}' in with_attribute
+
+
+async def test_own_arrays_of_the_shape_makes_an_object_of_an_element_that_may_have_attributes() -> None:
+    (sent,) = await sent_by(config_of(f'{{ read = "xml", shape = "r@1", arrays = "shape" }}, {JSON}'), DOCUMENTS[1])
+    assert b'"Signed":{"#text":false}' in sent
+
+
 async def test_own_types_and_arrays_win() -> None:
     read = '{ read = "xml", types = { "R.Ok" = "text", "R.Word" = "int" }, arrays = [] }'
     (sent,) = await sent_by(config_of(f'{read}, {{ check = "r@1" }}, {JSON}'), CODES)

@@ -92,7 +92,7 @@ class BodyFlow:
         """The fields that copy an element which may repeat, with its name, in the same way."""
         paths = (path for step in with_inner_steps(route.do) for _, path in leaves(_arrays_of(step) or []))
         self._arrays = {str(path).rpartition(".")[2].removesuffix(ALWAYS) for path in paths}
-        singles = {name for step in self._schema_reads for name in step.single_fields}
+        singles = {name for step in self._schema_reads for name in step.single_fields or ()}
         self._listed = ListedNames({name.rpartition(":")[2] for name in self._arrays}, singles)
         self._prefix = f'route "{route.name}": '
         self._contract_flow = ContractFlow(config, route, diagnostics, fields)
