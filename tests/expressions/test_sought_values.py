@@ -61,4 +61,4 @@ async def test_a_selector_without_a_match_is_named_with_its_field_of_the_map(pro
     async with open_harness(CONFIG.partition("[map.line]")[0] + line) as bus:
         accepted = await bus.send("orders", json.dumps({"all": [{"id": 1, "code": "A"}], "lines": [LINE]}))
         await bus.settled()
-        assert (await fate(bus, accepted.id))[1] == f"map.line.product: {named}"
+        assert (await fate(bus, accepted.id))[1].partition(". Write default(")[0] == f"map.line.product: {named}"

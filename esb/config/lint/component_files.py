@@ -54,21 +54,23 @@ class PeerSchema(NamedTuple):
 class PeerSchemas:
     """Reads the schemas of the XML that sources and targets receive, each once and only if a step needs it."""
 
-    def __init__(self, config: Config) -> None:
-        self._config = config
+    def __init__(self) -> None:
         self._shapes: dict[Place, Shape | None] = {}
 
-    def of_step(self, step: StepSpec, context_of: Callable[[ComponentSpec, str], Context]) -> dict[str, PeerSchema]:
+    def of_step(
+        self, config: Config, step: StepSpec, context_of: Callable[[ComponentSpec, str], Context]
+    ) -> dict[str, PeerSchema]:
         """Returns the `Context.schemas` of a step."""
         found = {
-            name: [self._read(place, context_of) for place in places] for name, places in step.described_by.items()
+            name: [self._read(config, place, context_of) for place in places]
+            for name, places in step.described_by.items()
         }
         return {name: PeerSchema(either(filter(None, shapes))) for name, shapes in found.items()}
 
-    def _read(self, place: Place, context_of: Callable[[ComponentSpec, str], Context]) -> Shape | None:
+    def _read(self, config: Config, place: Place, context_of: Callable[[ComponentSpec, str], Context]) -> Shape | None:
         if place not in self._shapes:
             peer = None
-            for name, spec in _sources_and_targets(self._config):
+            for name, spec in _sources_and_targets(config):
                 if spec.place == place:
                     with suppress(OptionError):  # the source or target reports it, and does not open
                         peer = _check_files(spec, context_of(spec, name))
