@@ -26,15 +26,16 @@ from = { file = "in", done = "done" }
 do = [{ read = "json", shape = "order@1" }, { map = "order" }, { write = "json" }]
 to = ["erp"]
 [map.order]
-id = 'body.id'
-mail = 'body.mail'
-note = 'body.note'
+id = '[body.id]'
+mail = '[body.mail]'
+note = '[body.note]'
 [[test]]
 name = "usual"
 route = "orders"
 given = { text = '{"id": 7, "mail": "a@example.org", "note": "soon"}' }
 expect = { delivered = { erp = 1 } }
 """
+"""The fields are in lists, because an optional field that stands alone gives null."""
 SCHEMA = '{"properties": {"id": {"type": "integer"}, "mail": {"type": "string"}, "note": {"type": "string"}}}'
 
 
@@ -58,7 +59,7 @@ async def test_one_refusal_is_kept_and_the_others_are_made_optional(browser: Bro
         await expect(variants).to_contain_text("no new cause of a refusal")
         await press(tab, "Save")
         await expect(tab.locator("#message .ok")).to_contain_text("Saved routes.toml. Next")
-    assert "id = 'body.id'\nmail = 'optional(body.mail)'\nnote = 'optional(body.note)'" in file.read_text()
+    assert "id = '[body.id]'\nmail = '[optional(body.mail)]'\nnote = '[optional(body.note)]'" in file.read_text()
     results = await run_tests(load(file, load_plugins(), include_tests=True), load_plugins())
     assert [(result.name, result.failures) for result in results] == [("usual", ()), ("orders-id-is-absent", ())]
 
@@ -82,6 +83,6 @@ expect = { state = "quarantined" }\n[[test]]"""
         await field.set_input_files(tmp_path / "order.json")
         await expect(tab.locator("#variants")).to_contain_text("2 causes of a refusal, besides 1 that tests expect")
         text = tab.locator("#text")
-        await text.fill((await text.input_value()).replace("'body.id'", "'optional(body.id)'"))
+        await text.fill((await text.input_value()).replace("'[body.id]'", "'optional(body.id)'"))
         await expect(chips.last).to_contain_class("attention")
         await expect(tab.locator("#notes")).to_contain_text("A test expects a refusal")

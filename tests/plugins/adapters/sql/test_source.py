@@ -16,6 +16,7 @@ from esb_plugins.adapters.sql import SOURCE
 from esb_plugins.adapters.sql.database import Rows
 from esb_plugins.adapters.sql.drivers.connecting import connected
 from esb_plugins.adapters.sql.options import SqlTarget
+from esb_plugins.adapters.sql.procedures import Statement
 from esb_plugins.adapters.sql.reading import known_rows, late_rows, pages
 from esb_plugins.adapters.sql.reading.growing_column import first_value
 from esb_plugins.adapters.sql.reading.late_rows import Pace
@@ -776,7 +777,9 @@ INSERT INTO t (id, born) VALUES (1, '1958-00-00'), (2, NULL), (3, '1971-06-00'),
 async def test_a_date_that_is_not_in_the_calendar_stays_a_text_in_a_row_and_in_a_response(db: Server) -> None:
     async def respond(statement: str) -> Any:
         responder = Responder(SqlTarget(sql=db.url, statement=statement, rows=9), DatabaseZones())
-        reply = (await responder.run(source.database, statement, [((), ())], delivery({}))).reply
+        reply = (
+            await responder.run(source.database, Statement(statement, (), statement), [((), ())], delivery({}))
+        ).reply
         return [row["born"] for row in json.loads(reply.body)]
 
     async with reading(db, BIRTHS, growing="id") as source:
