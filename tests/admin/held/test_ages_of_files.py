@@ -441,6 +441,18 @@ async def test_a_corrected_row_does_not_overwrite_the_value_of_a_later_file(tmp_
         assert shop.prices() == {"A": 2, "B": 1}
 
 
+@pytest.mark.parametrize("fault", [b"ask", b"-1"])
+async def test_the_correction_of_a_superseded_and_pruned_row_is_held(tmp_path, fault):
+    async with open_shop(tmp_path, UPSERT, ONCE) as shop:
+        await shop.put("monday.csv", b"id,sku,n\n1,A," + fault + b"\n2,B,1\n")
+        await shop.put("tuesday.csv", b"id,sku,n\n3,A,2\n")
+        await shop.prune()
+        assert await shop.list_reasons() == []
+        await shop.put("monday.csv", b"id,sku,n\n1,A,1\n2,B,1\n")
+        assert shop.prices() == {"A": 2, "B": 1}
+        assert len(await shop.list_reasons()) == 1
+
+
 async def test_an_earlier_row_of_its_group_does_not_outdate_a_corrected_row(tmp_path):
     async with open_shop(tmp_path, split=ONCE, config=GATHERING) as shop:
         for n in (b"ask", b"2"):
