@@ -150,11 +150,6 @@ async def test_a_rule_becomes_optional_only_after_it_reads_each_branch() -> None
     [
         (text("Person", 0) + text("Company"), "a = 1\nperson = 'body.D.Person'", COMPANY),
         (
-            choice(text("Person"), text("Company"), occurs='minOccurs="0" maxOccurs="unbounded"'),
-            "a = 1\nperson = 'body.D.Person'",
-            COMPANY,
-        ),
-        (
             choice(group("Low", text("Amount") + text("Note", 0)), text("Free")),
             "a = 1\nnote = 'body.D.Low.Note'",
             LOW,
@@ -168,6 +163,12 @@ async def test_a_rule_becomes_optional_only_after_it_reads_each_branch() -> None
 )
 async def test_a_field_stays_optional_where_no_value_is_lost(schema: str, rules: str, content: str) -> None:
     assert await Bench(schema, rules).press(content) == ["optional"]
+
+
+@pytest.mark.parametrize(("content", "persons"), [(COMPANY, []), ("<D><Person>P</Person></D>", ["P"])])
+async def test_a_branch_of_a_choice_that_repeats_is_a_list(content: str, persons: list[str]) -> None:
+    schema = choice(text("Person"), text("Company"), occurs='minOccurs="0" maxOccurs="unbounded"')
+    assert await Bench(schema, "a = 1\nperson = 'body.D.Person'").result(content) == {"a": 1, "person": persons}
 
 
 async def test_a_branch_is_null_only_if_the_map_reads_the_other_one() -> None:
