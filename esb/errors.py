@@ -9,6 +9,8 @@ lazy from concurrent.futures import Future
 from msgspec import Struct
 from msgspec.structs import replace
 
+lazy from esb.remedies import Remedy, with_commands
+
 EXCERPT_MARK: Final = "; it said "
 CAUSE_MARK: Final = "; its reason is "
 """In a reason, one of these marks comes before the quoted words of a target."""
@@ -100,6 +102,16 @@ class EsbError(Exception):
     admin_status = 503
     """The HTTP status with which the admin API reports the error."""
     invalid_values: Sequence[str] = ()
+    remedies: Sequence[Remedy] = ()
+
+    def with_remedies(self, *remedies: Remedy) -> Self:
+        """Adds what an operator can do about this error, and returns it. Its text then names no command."""
+        self.remedies = remedies
+        return self
+
+    def format_for_terminal(self) -> str:
+        """Returns the code, the text and the commands of the remedies."""
+        return f"{self.code} {with_commands(str(self), self.remedies)}"
 
     def with_invalid_values(self, *values: object) -> Self:
         """Names the values that have caused this error, and returns it.

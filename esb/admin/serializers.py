@@ -24,6 +24,7 @@ from esb.engine.store.outbox.rows import unpack_values
 from esb.engine.store.records import QUESTION_CLASS, REFUSED_VALUES
 from esb.message.csv.joined_rows import ORIGINALS_KEY, UNSTORED_KEY, read_part_rows
 from esb.message.lookup_log import USED_ROWS_KEY
+from esb.remedies import Remedies
 
 
 class TextRedactor(Protocol):
@@ -158,7 +159,9 @@ class ProblemJson(TypedDict):
     """The reason for a user without the right to payloads, where it says more than the `code`."""
     code: NotRequired[str]
     title: NotRequired[str]
+    remedies: NotRequired[Remedies]
     command: NotRequired[str]
+    """The command of the first remedy, which `list_problems` adds."""
     commands: NotRequired[list[str]]
     """The commands that the reason of a notice advises."""
     summary: NotRequired[StatusText]
@@ -187,7 +190,8 @@ class InformationJson(TypedDict):
     title: str
     reason: Identity[StatusText]
     trouble: NotRequired[str]
-    command: str
+    remedies: NotRequired[Remedies]
+    command: NotRequired[str]
     commands: NotRequired[list[str]]
     summary: NotRequired[StatusText]
     seen: NotRequired[Cursors[str]]

@@ -102,11 +102,11 @@ def call_path(
             f"the bus cannot be reached ({error}). If it is not running, start it with esb run", 3
         ) from error
     except StoreKeyMissing as error:
-        raise CommandError(f"{error.code} {error}", 3) from error
+        raise CommandError(error.format_for_terminal(), 3) from error
     except StoreError as error:
         raise CommandError(str(error), 3) from error
     except SecretMissing as error:
-        raise CommandError(f"{error.code} {error}", 2) from error
+        raise CommandError(error.format_for_terminal(), 2) from error
     except EsbError as error:
         text = "\n".join(line for line in str(error).splitlines() if line not in printed)
         raise CommandError(f"{error.code} {text}", 2 if error.code in USAGE_CODES else 1) from error

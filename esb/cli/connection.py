@@ -21,10 +21,12 @@ from esb.admin.api.addresses import (
     format_address,
     short_socket_path,
 )
+from esb.admin.api.problem_responses import further_detail
 from esb.cli.terminal import current_user
 from esb.errors import EsbError
 from esb.network.pem import read_pem
 from esb.redaction import Secrets
+from esb.remedies import with_commands
 lazy from esb.config.head import ConfigHead
 lazy from esb.config.model import Config
 lazy from esb.network.tls import client_context
@@ -161,7 +163,8 @@ def _parse_response(status: int, body: bytes) -> Any:
     fields = json.loads(body)
     if status < 400 or (status == 503 and "problems" in fields):
         return fields
-    text = "\n".join(filter(None, (fields.get("title", ""), fields.get("detail", ""))))
+    text = "\n".join(filter(None, (fields.get("title", ""), further_detail(fields))))
+    text = with_commands(text, fields.get("remedies", ()))
     raise ApiError(text, str(fields.get("code", status)))
 
 

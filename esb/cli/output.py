@@ -41,9 +41,9 @@ def as_command_errors() -> Iterator[None]:
     except ConfigError as error:
         raise CommandError(str(error), 2) from error
     except StoreError as error:
-        raise CommandError(f"{error.code} {error}", 3) from error
+        raise CommandError(error.format_for_terminal(), 3) from error
     except SecretMissing as error:
-        raise CommandError(f"{error.code} {error}", 2) from error
+        raise CommandError(error.format_for_terminal(), 2) from error
 
 
 def require_known(kind: str, name: str, known: Collection[str]) -> None:

@@ -21,7 +21,7 @@ from support.source_rules import Source, apply_rule, list_sources, walk_statemen
 from esb.hooks import hook_spec, list_features
 
 LAYERS = (
-    "errors clock redaction keys groups hooks",
+    "remedies errors clock redaction keys groups hooks",
     "message expressions",
     "plugin",
     "network",

@@ -1,6 +1,6 @@
 """Explains why a delivery or a message waits: since when, until when, and the remedy. Pure functions."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Final, TypedDict
 
 from msgspec import Struct
@@ -20,6 +20,7 @@ from esb.message.causes import Cause
 from esb.message.masking import mask
 from esb.plugin.remote_steps import requested_route
 from esb.redaction import HIDDEN
+from esb.remedies import Remedies, Remedy
 
 TARGET_HALTS: Final = ("bus", "probed", "down")
 """The kinds of halts whose reason is an error of the target, which may have a value of a message."""
@@ -34,6 +35,7 @@ class WaitJson(TypedDict):
     until: str | None
     do: str
     type: str
+    remedies: Remedies
 
 
 class HaltJson(WaitJson):
@@ -55,6 +57,7 @@ class WaitReason(Struct, frozen=True):
     """The advice for an operator."""
     command: str = "esb status"
     """The command to begin with."""
+    remedies: Sequence[Remedy] = ()
 
     def to_json(self, plain: WaitReason | None = None) -> WaitJson:
         """The reason as a part of a response. `plain` is the same reason without values, if this one may have any."""
@@ -65,6 +68,7 @@ class WaitReason(Struct, frozen=True):
             "until": None if self.until is None else format_time(self.until),
             "do": self.do,
             "type": self.command,
+            "remedies": list(self.remedies),
         }
 
 

@@ -35,6 +35,7 @@ from esb.engine.planner_pool.processes import ProcessPool
 from esb.errors import counted
 from esb.hooks import call_hook
 from esb.plugin.targets import Occupied
+from esb.remedies import first_command
 
 _DOUBTED_COLUMN: Final = "D544"
 _DOUBTED_STREAM: Final = "D552"
@@ -112,6 +113,8 @@ def _component_problems(control: ControlBus) -> list[ProblemJson]:
     ]
     paused = {source.name for source in control.bus.inbound.sources if source.pause_reason is not None}
     for problem in problems:
+        if remedies := healths[problem["component"]].remedies:
+            problem["remedies"] = list(remedies)
         if code := healths[problem["component"]].code:
             problem["code"] = code
             position_key = _find_position_key(control, problem["component"], code)
@@ -157,12 +160,19 @@ async def list_problems(control: ControlBus) -> list[ProblemJson]:
         *await certificate_problems(control),
         *[problem for part in call_hook(esb_status) for problem in await part.problems(control)],
     ]
-    return await with_source_notices(control, problems)
+    return list(map(_with_command, await with_source_notices(control, problems)))
+
+
+def _with_command[Entry: (ProblemJson, InformationJson)](entry: Entry) -> Entry:
+    """Adds the command of its first remedy to an entry of the status."""
+    if "title" in entry:
+        entry.setdefault("command", first_command(entry.get("remedies", ())))
+    return entry
 
 
 async def list_information(control: ControlBus) -> list[InformationJson]:
     """Collects the entries of the status that need no action, also those of the features."""
-    return [
+    entries = [
         *await notice_information(control),
         *list_refused_strangers(control),
         *await list_source_information(control),
@@ -172,6 +182,7 @@ async def list_information(control: ControlBus) -> list[InformationJson]:
         *(() if control.bus is None else control.bus.parts[ConcurrencyLimits].list_information()),
         *[item for part in call_hook(esb_status) for item in await part.information(control)],
     ]
+    return list(map(_with_command, entries))
 
 
 def _reading_problems(control: ControlBus) -> list[ProblemJson]:

@@ -12,6 +12,7 @@ from esb.admin.api.merge_rules import gaps_of
 from esb.admin.api.name_fields import ROUTE_COMPONENTS
 from esb.errors import join_first
 from esb.groups import group_pairs
+from esb.remedies import Remedy, with_commands
 lazy from esb.admin.messages.waiting_reasons import HaltJson
 lazy from esb.admin.monitoring.bus_status import BusStatus, HeldCounts, ShownProblem
 lazy from esb.admin.monitoring.connections import ConnectionStatus
@@ -61,6 +62,7 @@ class Incident(Struct, frozen=True):
     summary: str = ""
     """The reason without the advice that has commands; "" if it has no such advice."""
     position_key: str = ""
+    remedies: Sequence[Remedy] = ()
 
 
 def find_incidents(status: BusStatus) -> list[Incident]:
@@ -101,13 +103,14 @@ def find_problems(status: BusStatus) -> list[Incident]:
 
 def problems_by_line(status: BusStatus) -> dict[str, Incident]:
     """The problems that have a line in `esb status`. An alert shares the line of its cause, whose figures are newer."""
-    lines = {item: item.line for item in find_problems(status) if item.line}
-    causes = [item for item in find_problems({**status, "alerts": []}) if item.line]
-    for alert in lines.keys() - set(causes):
-        same = (item for item in causes if item in lines and _is_cause_of(alert, item))
+    problems = {item.line: item for item in find_problems(status) if item.line}
+    causes = {item.line: item for item in find_problems({**status, "alerts": []}) if item.line}
+    lines = {line: line for line in problems}
+    for alert in [item for line, item in problems.items() if line not in causes]:
+        same = (line for line, item in causes.items() if line in lines and _is_cause_of(alert, item))
         if cause := next(same, None):
-            lines[alert] = alert.line.replace(alert.title, lines.pop(cause))
-    return {line: item for item, line in lines.items()}
+            lines[alert.line] = alert.line.replace(alert.title, lines.pop(cause))
+    return {shown: problems[line] for line, shown in lines.items()}
 
 
 def _is_cause_of(alert: Incident, problem: Incident) -> bool:
@@ -275,19 +278,21 @@ def _of_problems(status: BusStatus) -> Iterator[Incident]:
             continue
         commands = tuple(problem.get("commands", ()))
         summary = problem.get("summary", "")
+        remedies = problem.get("remedies", ())
         if "title" in problem:
             title = problem["title"]
             reason = problem["reason"]
             severity = _severity_of(problem["state"])
             reason += _name_messages(problem)
-            line = f"{title}: {reason}"
+            line = with_commands(f"{title}: {reason}", remedies)
             cause = problem.get("cause", "")
             yield Incident(
                 severity,
                 problem["component"],
                 title,
                 reason,
-                problem["command"],
+                problem.get("command", ""),
+                remedies=remedies,
                 line=line,
                 cause=cause,
                 commands=commands,
@@ -300,7 +305,7 @@ def _of_problems(status: BusStatus) -> Iterator[Incident]:
         name = component_name(component)
         what = f"is {state} {describe_members(problem)}".rstrip()
         title = f"{name[:1].upper()}{name[1:].replace('.', ' ', 1)} {what}"
-        line = "" if component in paused or reason in restored else f"{name} {what}: {reason}"
+        line = "" if component in paused or reason in restored else with_commands(f"{name} {what}: {reason}", remedies)
         yield Incident(
             _severity_of(state),
             component,
@@ -310,6 +315,7 @@ def _of_problems(status: BusStatus) -> Iterator[Incident]:
             code=problem.get("code", ""),
             commands=commands,
             summary=summary,
+            remedies=remedies,
             position_key=problem.get("position_key", ""),
         )
 

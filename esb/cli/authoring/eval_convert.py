@@ -154,7 +154,7 @@ def evaluate(
             "\n".join(_format_finding(expression, finding) for finding in problems.findings), 2
         ) from problems
     except EsbError as error:
-        raise CommandError(f"{error.code} {error}", 1) from error
+        raise CommandError(error.format_for_terminal(), 1) from error
 
 
 _NATIVE_TYPES = (bytes, datetime, timedelta)
@@ -289,7 +289,7 @@ def convert(
     try:
         converted = convert_document(body.read(), decoder, encoder)
     except EsbError as error:
-        raise CommandError(f"{error.code} {error}", 1) from error
+        raise CommandError(error.format_for_terminal(), 1) from error
     if as_json:
         text: str = converted.decode("utf-8", "backslashreplace")
         print_json({"format": target, "text": text})

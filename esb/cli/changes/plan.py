@@ -151,7 +151,7 @@ def make_plan(file: Path | None, moves: tuple[str, ...], last: int = DEFAULT_LAS
     except ConfigError as error:
         raise CommandError(str(error), 2) from error
     except (BadMove, StoreError) as error:
-        raise CommandError(f"{error.code} {error}", 2 if isinstance(error, BadMove) else 3) from error
+        raise CommandError(error.format_for_terminal(), 2 if isinstance(error, BadMove) else 3) from error
     if shown := [name for group in response["impact"]["groups"] if group["details"] for name in group["examples"]]:
         record_view(config, "esb plan", shown)
     return {**response, "others": read_other_nodes(config.data_folder), "warnings": list(map(str, warnings))}
@@ -191,7 +191,7 @@ def make_upgrade_plan(file: Path | None, last: int) -> UpgradePlan:
     except ConfigError as error:
         raise CommandError(str(error), 2) from error
     except (NothingToCompare, StoreError) as error:
-        raise CommandError(f"{error.code} {error}", 3 if isinstance(error, StoreError) else 1) from error
+        raise CommandError(error.format_for_terminal(), 3 if isinstance(error, StoreError) else 1) from error
     finally:
         LEAVES_NO_FILES.reset(token)
 

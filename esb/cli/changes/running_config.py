@@ -48,7 +48,7 @@ def _query_running(config: Config) -> tuple[str | None, Path]:
     except OSError:
         return None, config.file
     except EsbError as error:
-        raise CommandError(f"{error.code} {error}", 2) from error
+        raise CommandError(error.format_for_terminal(), 2) from error
 
 
 @contextmanager

@@ -17,7 +17,7 @@ lazy from esb.cli.cli_part import CliPart
 lazy from esb.config.model import Config
 lazy from esb.features.page.commands import announce_page, render_status_file
 lazy from esb.features.page.page_part import PagePart
-lazy from esb.features.page.site import MENU, PAGES, add_pages
+lazy from esb.features.page.site import ACTIONS, MENU, PAGES, add_pages
 
 NEEDS = ("counters",)
 
@@ -31,7 +31,7 @@ def esb_serve(app: web.Application, site: Site) -> None:
 @hook
 def esb_pages() -> PagePart:
     """Returns the pages and menu entries of the core."""
-    return PagePart(pages=PAGES, menu=MENU)
+    return PagePart(pages=PAGES, menu=MENU, actions=ACTIONS)
 
 
 @hook

@@ -136,7 +136,7 @@ def describe_refusal(what: str, error: Refused) -> ActionNotice:
     if error.code == PlanOutdated.code:
         text = "the configuration has changed since you opened this page. Look at the new plan"
         return ActionNotice("failing", f"{what}: {text} ({error.code}).")
-    return ActionNotice("failing", f"{what}: {error} ({error.code}).", detail=error.detail)
+    return ActionNotice("failing", f"{what}: {error} ({error.code}).", detail=error.detail, remedies=error.remedies)
 
 
 async def apply(page_request: PageRequest) -> web.Response:

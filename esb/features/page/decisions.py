@@ -6,14 +6,16 @@ from uuid import uuid4
 
 from aiohttp import web
 
-from esb.admin.endpoints import list_endpoints
+from esb.admin.endpoints import Endpoint, list_endpoints
 from esb.admin.monitoring.bus_status import BusStatus
 from esb.admin.request_parsing import BadRequest, NotFound
 from esb.features.page.overview import read_overview
+from esb.features.page.page_part import list_parts
 from esb.features.page.page_request import ActionNotice, PageRequest, Refused
 from esb.features.page.parts import done
-from esb.features.page.remedies import DECISIONS, Decision, list_remedies
+from esb.features.page.remedies import list_remedies
 from esb.features.page.rendering import url
+from esb.remedies import CONFIRMATION_PAGE, SEND_AGAIN, Action
 
 
 class _Decided(TypedDict):
@@ -25,15 +27,17 @@ class _Decided(TypedDict):
     warnings: NotRequired[list[str]]
 
 
-def _find_decision(page_request: PageRequest) -> Decision:
-    """Returns the decision that the address names.
+def _find_action(page_request: PageRequest) -> tuple[Action, Endpoint]:
+    """Returns the action that the address names, and its endpoint.
 
     Raises NotFound, also for the action of a feature that is not installed.
     """
-    decision = DECISIONS.get(page_request.request.match_info["kind"])
-    if decision is None or all(endpoint.path != decision.path for endpoint in list_endpoints()):
+    actions = {action.kind: action for part in list_parts() for action in part.actions}
+    action = actions.get(page_request.request.match_info["kind"])
+    endpoints = {f"{endpoint.method} {endpoint.path}": endpoint for endpoint in list_endpoints()}
+    if action is None or action.endpoint not in endpoints:
         raise NotFound("there is no page at this address")
-    return decision
+    return action, endpoints[action.endpoint]
 
 
 async def show_decision(page_request: PageRequest) -> web.Response:
@@ -42,14 +46,14 @@ async def show_decision(page_request: PageRequest) -> web.Response:
 
 
 async def _render(page_request: PageRequest, typed: Mapping[str, str], **values: Any) -> web.Response:
-    kind = page_request.request.match_info["kind"]
-    address = url("/ui/problems", kind, name=typed.get("name"), key=typed.get("key"))
+    action, endpoint = _find_action(page_request)
+    address = url(CONFIRMATION_PAGE, action.kind, name=typed.get("name"), key=typed.get("key"))
     overview = await read_overview(page_request)
-    problems = [item for item in overview.problems if any(remedy.address == address for remedy in item.remedies)]
+    problems = [item for item in overview.problems if any(remedy["page"] == address for remedy in item.remedies)]
     return page_request.render(
         "decision.html",
-        kind=kind,
-        decision=_find_decision(page_request),
+        action=action,
+        endpoint=endpoint,
         problems=problems,
         seen=_find_seen(overview.status, address),
         typed=typed,
@@ -62,8 +66,10 @@ def _find_seen(status: BusStatus, address: str) -> str | None:
     """Returns the marks of the entries of the status that the decision at this address ends, if they have any."""
     marks = []
     for entry in (*status["problems"], *status["information"]):
-        remedies = list_remedies(entry["component"], "", [entry.get("command", ""), *entry.get("commands", ())])
-        if entry.get("seen") and any(remedy.address == address for remedy in remedies):
+        remedies = entry.get("remedies") or list_remedies(
+            entry["component"], "", [entry.get("command", ""), *entry.get("commands", ())]
+        )
+        if entry.get("seen") and any(remedy["page"] == address for remedy in remedies):
             marks.append(entry["seen"])
     return ",".join(marks) or None
 
@@ -73,18 +79,18 @@ async def decide(page_request: PageRequest) -> web.Response:
 
     A refusal shows the form again, with what was typed.
     """
-    decision = _find_decision(page_request)
+    action, endpoint = _find_action(page_request)
     form = await page_request.form()
     try:
-        fields = _read_fields(page_request.request.match_info["kind"], form)
-        response = await page_request.call_path(_Decided, "POST", decision.path, **fields)
+        fields = _read_fields(action, endpoint, form)
+        response = await page_request.call_path(_Decided, "POST", endpoint.path, **fields)
     except (BadRequest, Refused) as error:
         if isinstance(error, Refused) and error.status not in (400, 404):
             raise
         return await _render(
             page_request, form, notice=ActionNotice("failing", f"Nothing was done: {error}."), http_status=400
         )
-    if decision is DECISIONS["resend"]:
+    if action is SEND_AGAIN:
         warnings = "".join(f" Warning: {warning}." for warning in response.get("warnings", ()))
         if not response.get("selected"):
             return page_request.redirect("/", done(response, "Nothing is left to send.", ""))
@@ -94,30 +100,33 @@ async def decide(page_request: PageRequest) -> web.Response:
     if response.get("later"):
         text = "The problem has changed since you looked, so it stays open."
         return page_request.redirect("/", ActionNotice("attention", text))
-    return page_request.redirect("/", done(response, f"{decision.label}: done.", ""))
+    return page_request.redirect("/", done(response, f"{action.label}: done.", ""))
 
 
-def _read_fields(kind: str, form: Mapping[str, str]) -> dict[str, object]:
-    """Builds the request for the endpoint of a decision from its form. Raises BadRequest."""
-    decision = DECISIONS[kind]
+def _read_fields(action: Action, endpoint: Endpoint, form: Mapping[str, str]) -> dict[str, object]:
+    """Builds the request for the endpoint of an action from its form. Raises BadRequest."""
+    kind = action.kind
     name = form.get("name", "")
     value = form.get("value", "").strip()
-    fields: dict[str, object] = {**decision.fields, "reason": form.get("reason", "").strip()}
-    if decision.name_field:
-        fields[decision.name_field] = [name] if kind == "ack" else name
-    if kind in ("notice", "drift"):
-        fields["seen"] = form.get("seen")
+    common = {
+        "reason": form.get("reason", "").strip(),
+        "seen": form.get("seen"),
+        "id": uuid4().hex,  # all workers and nodes must see one action
+    }
+    fields: dict[str, object] = {item.name: common[item.name] for item in endpoint.parameters if item.name in common}
+    fields |= action.of(name=name, key=form.get("key", ""))["fields"]
+    if kind == "ack":
+        fields["ids"] = [name]
     if kind == "counter":
         try:
             fields["number"] = int(value)
         except ValueError:
             raise BadRequest("the next number must be an integer") from None
     if kind == "source":
-        fields["id"] = uuid4().hex  # all workers and nodes must see one reset
         fields["values"] = {form.get("key", ""): value}
     if kind == "resend":
         if not (name and form.get("key")):
             raise BadRequest("the notice or its target is missing")
-        fields["target"] = form["key"]
+        fields["seen"] = None  # the mark is of the notice, not of its deliveries
         fields["name"] = form.get("token")  # a form that is posted twice starts one replay
     return fields

@@ -13,6 +13,7 @@ from msgspec import Struct
 
 from esb.features.page.page_request import MenuEntry, MenuGroup, PageRequest, RenderedSection
 from esb.hooks import call_hook, hook_spec
+from esb.remedies import Action
 lazy from esb.admin.messages.message_view import MessageDetails
 lazy from esb.admin.serializers import GroupJson
 
@@ -44,6 +45,8 @@ class PagePart(Struct, frozen=True, kw_only=True):
 
     pages: Sequence[Page] = ()
     menu: Sequence[MenuEntry] = ()
+    actions: Sequence[Action] = ()
+    """The actions with an `effect`, which a person confirms on the common page."""
     queue_notice: "Callable[[PageRequest, str, Sequence[GroupJson]], Awaitable[RenderedSection]] | None" = None
     """Shown above the held items of this kind, which have these causes."""
     held_notice: Callable[[PageRequest, str], Awaitable[RenderedSection]] | None = None

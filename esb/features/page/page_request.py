@@ -12,7 +12,7 @@ from esb.admin.access.refusal_audit import PAGE_REFUSAL
 from esb.admin.access.rights import authorize, principal_of, require_access
 from esb.admin.access.sign_in import LOGIN_MARK
 from esb.admin.api.http_api import Site
-from esb.admin.api.problem_responses import error_response
+from esb.admin.api.problem_responses import error_response, further_detail
 from esb.admin.endpoints import find_endpoint
 from esb.admin.endpoints.declarations import DECLARATIONS, NO_PREVIEW, Handler
 from esb.admin.messages.message_words import describe_later
@@ -21,6 +21,7 @@ from esb.features.page.kept_forms import KeptForm
 from esb.features.page.posted_form import FormContext, PostedForm
 from esb.features.page.rendering import render
 from esb.groups import group_by
+from esb.remedies import Remedy
 
 NOTICE_COOKIE: Final = "esb_notice"
 MAX_NOTICES: Final = 200
@@ -34,7 +35,8 @@ class Refused(Exception):
         super().__init__(problem.get("title", ""))
         self.status = status
         self.code = str(problem.get("code", ""))
-        self.detail = str(problem.get("detail", ""))
+        self.detail = further_detail(problem)
+        self.remedies: Sequence[Remedy] = problem.get("remedies", ())
 
 
 class ActionNotice(Struct, frozen=True):
@@ -46,6 +48,7 @@ class ActionNotice(Struct, frozen=True):
     detail: str = ""
     link: tuple[str, str] | None = None
     """The label and the address of the next step."""
+    remedies: Sequence[Remedy] = ()
 
 
 class PageRequest:
@@ -132,6 +135,11 @@ class PageRequest:
         except EsbError as error:
             return str(error)[:1].upper() + str(error)[1:]
         return ""
+
+    def offers(self, remedy: Remedy) -> bool:
+        """Whether this person gets the button of a remedy: it has a page, and the person may call its endpoint."""
+        method, _, path = remedy["endpoint"].partition(" ")
+        return bool(remedy["page"]) and not (path and self.refusal(method, path))
 
     @staticmethod
     def require_bound(path: str, hidden: Mapping[str, object]) -> Mapping[str, object]:

@@ -13,9 +13,10 @@ from esb.admin.monitoring.incidents import SEVERITIES, Incident, list_incidents,
 from esb.admin.request_parsing import parse_kind
 from esb.admin.request_types import HeldListRequest, LastAnswerRequest
 from esb.features.page.formats import format_count
-from esb.features.page.remedies import Remedy, list_remedies
+from esb.features.page.remedies import list_remedies
 from esb.features.page.rendering import command, url
 from esb.groups import group_pairs
+from esb.remedies import Remedy
 lazy from esb.admin.monitoring.bus_status import BusStatus
 lazy from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
 lazy from esb.admin.serializers import GroupJson, NamedTime
@@ -75,13 +76,16 @@ class PageProblem(Struct, frozen=True, kw_only=True):
     commands: Sequence[str] = ()
     summary: str = ""
     position_key: str = ""
+    given: Sequence[Remedy] = ()
 
     @property
     def remedies(self) -> list[Remedy]:
         """The buttons beside the link to `page`. Held items have their actions on that page."""
         if self.held:
             return []
-        return list_remedies(self.component, self.code, [self.command, *self.commands], self.position_key)
+        return list(self.given) or list_remedies(
+            self.component, self.code, [self.command, *self.commands], self.position_key
+        )
 
     @property
     def page_reason(self) -> str:
@@ -139,7 +143,8 @@ def list_notes(status: BusStatus) -> list[PageProblem]:
             reason=item["reason"],
             since=None,
             routes=(),
-            command=item["command"],
+            command=item.get("command", ""),
+            given=item.get("remedies", ()),
             commands=item.get("commands", ()),
             summary=item.get("summary", ""),
             page=_SYSTEM_PAGE,
@@ -208,6 +213,7 @@ def _from_incident(
         commands=incident.commands,
         summary=incident.summary,
         position_key=incident.position_key,
+        given=incident.remedies,
         code=incident.code,
         page=page,
         advice=_CANARY_ADVICE if kind == "canary" else "",

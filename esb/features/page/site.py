@@ -8,6 +8,7 @@ from typing import Final
 from aiohttp import web
 from msgspec.structs import asdict
 
+from esb import remedies
 from esb.admin.access.sign_in import KEEP_FORM, RENDER_FORM
 from esb.admin.api.http_api import SHOW_REFUSAL, Site
 from esb.admin.request_parsing import NotFound
@@ -85,6 +86,20 @@ PAGES: Final = (
     Page("GET", "/ui/system", system.show_system),
     Page("GET", "/ui/system/log", system.show_log),
     Page("GET", "/ui/audit", system.show_audit, is_live=True),
+)
+ACTIONS: Final = (
+    remedies.ACKNOWLEDGE,
+    remedies.SEND_AGAIN,
+    remedies.RESUME_BUS,
+    remedies.ACCEPT_TIME,
+    *remedies.ACCEPT_FOLDER.values(),
+    remedies.ACCEPT_ROWS,
+    remedies.ACCEPT_DRIFT,
+    remedies.CLOSE_INTERCHANGE,
+    remedies.CONFIRM_COUNTERS,
+    remedies.SET_COUNTER,
+    remedies.RESET_SOURCE,
+    remedies.RECLAIM,
 )
 MENU: Final = (
     MenuEntry("Overview", "/", "overview", rank=10),

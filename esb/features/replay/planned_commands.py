@@ -303,7 +303,7 @@ def _try_deliveries(
     except (BadRequest, ConfigError) as error:
         raise CommandError(str(error), 2) from error
     except StoreError as error:
-        raise CommandError(f"{error.code} {error}", 3) from error
+        raise CommandError(error.format_for_terminal(), 3) from error
     return sorted(trials, key=lambda item: (item.accepted_at, item.id)), unstored, others, warnings, names
 
 

@@ -62,7 +62,7 @@ def refusal_notice(what: str, error: Refused) -> ActionNotice:
     """Turns a refusal into a notice for the page. Raises the error again if the person lacks the right."""
     if error.status == 403:
         raise error
-    return ActionNotice("failing", f"{what}: {error}.", detail=error.detail)
+    return ActionNotice("failing", f"{what}: {error}.", detail=error.detail, remedies=error.remedies)
 
 
 async def read_rows(page_request: PageRequest, draft: str = "", limit: int = ROWS_OF_PAGE) -> tuple[Rows, Paging]:

@@ -109,7 +109,7 @@ def reason(bus: Bus, component: str) -> str:
 
 async def list_buttons(bus: Bus) -> set[str]:
     problems = list_problems(await read_status(create_control_bus(bus), {}), (), {})
-    return {remedy.address for problem in problems for remedy in problem.remedies}
+    return {remedy["page"] for problem in problems for remedy in problem.remedies}
 
 
 async def until_one_waits(bus: Bus) -> None:

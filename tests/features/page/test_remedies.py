@@ -15,7 +15,8 @@ from support.waiting import until
 
 from esb.engine.routing.plan_context import DecisionLog
 from esb.engine.store.records import DeliveryState, MessageState
-from esb.features.page.remedies import DECISIONS, list_remedies
+from esb.features.page.remedies import list_remedies
+from esb.features.page.site import ACTIONS
 from esb.features.page.states import show_state
 from esb.message.guesses import WORK, Guess, Work, call_with
 
@@ -82,7 +83,7 @@ async def test_a_notice_leads_to_its_messages_and_is_acknowledged_within_rights(
 async def test_each_decision_reaches_its_endpoint(bus: PageBus) -> None:
     refusals = {"notice": "there is no notice", "ack": "no such interchange", "source": "position"}
     refusals["lookup"] = "there is no lookup"
-    for kind in DECISIONS.keys() - {"resend"}:
+    for kind in {action.kind for action in ACTIONS} - {"resend", "reclaim"}:
         name = "erp" if kind == "target-folder" else "orders"
         [form] = (await read(bus, f"/ui/problems/{kind}?name={name}&key=id")).forms
         typed = {**form.fields, "reason": "checked", "value": "7"}
@@ -103,12 +104,12 @@ async def test_each_decision_reaches_its_endpoint(bus: PageBus) -> None:
     ],
 )
 def test_a_problem_has_the_button_that_ends_it(component: str, address: str) -> None:
-    assert [remedy.address for remedy in list_remedies(component, "", ())] == [f"/ui/problems/{address}"]
+    assert [remedy["page"] for remedy in list_remedies(component, "", ())] == [f"/ui/problems/{address}"]
 
 
 def test_a_doubted_position_has_a_button_for_its_column() -> None:
     [remedy] = list_remedies("route.rows", "D544", (), position_key="id")
-    assert remedy.address == "/ui/problems/source?name=rows&key=id"
+    assert remedy["page"] == "/ui/problems/source?name=rows&key=id"
 
 
 @pytest.mark.slow

@@ -104,7 +104,7 @@ async def test_the_status_reports_vanished_rows_until_they_return_or_are_accepte
         [problem] = await until(problems)
         assert "esb resume lookup products" in problem.reason and count_rows(bus.config) == 10
         [button] = list_remedies(problem.component, problem.code, [])
-        assert (button.label, button.address) == ("Accept the new rows…", "/ui/problems/lookup?name=products")
+        assert (button["label"], button["page"]) == ("Accept the new rows…", "/ui/problems/lookup?name=products")
         await asyncio.to_thread(stock, tmp_path, 10)
         await until(is_well)
 
