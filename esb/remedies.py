@@ -90,7 +90,7 @@ def format_remedy(remedy: Remedy) -> str:
     """Returns a remedy as a terminal shows it: `Resume: esb resume target erp`."""
     label = remedy["label"].removesuffix("…")
     if remedy["setting"]:
-        return f"{label}: change {remedy['setting']}, then run {remedy['command']}"
+        return f"{label}: edit {remedy['setting']}, then run {remedy['command']}"
     return f"{label}: {remedy['command']}"
 
 
@@ -114,6 +114,7 @@ SHOW_HELD: Final = Action("Show the held items", "held list --{scope} {name}", "
 SHOW_ALL_HELD: Final = Action("Show the held items", "held list", "/ui/held")
 SHOW_WAITING: Final = Action("Open the target", "waiting --target {name}", "/ui/targets/{name}")
 SHOW_STATUS: Final = Action("Open the overview", "status", "/")
+SHOW_NOTICES: Final = Action("Show the notices", "status --all", "/")
 SHOW_NODES: Final = Action("Show the nodes", "nodes", "/ui/system", "GET /nodes")
 SHOW_PLUGINS: Final = Action("Show the plugins", "plugin list", "/ui/system", "GET /system")
 SHOW_HISTORY: Final = Action("Show the history", "history", "/ui/config", "GET /config")
@@ -123,6 +124,10 @@ APPLY: Final = Action("Apply the change", "apply", "/ui/config/plan", "POST /app
 CHECK: Final = Action("Check the configuration", "check", "/ui/config/plan", "GET /plan")
 START_BUS: Final = Action("Start the bus", "run")
 PROBE: Final = Action("Probe", "probe {name}", "/ui/targets/{name}", "POST /probe", {"target": "{name}"})
+PROBE_CONNECTION: Final = Action(
+    "Probe", "probe {subject}", "/ui/connections/{name}", "POST /probe", {"target": "connection.{name}"}
+)
+SHOW_ACCOUNT: Final = Action("Find the difference", "account")
 RETRY_NOW: Final = Action("Retry now", "waiting now {name}", "/ui/targets/{name}", "POST /now", {"target": "{name}"})
 RUN_SOURCE: Final = Action("Run now", "sources run {name}", "/ui/routes/{route}", "POST /sources/run")
 RESUME: Final = Action(

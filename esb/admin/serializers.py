@@ -163,9 +163,9 @@ class ProblemJson(TypedDict):
     command: NotRequired[str]
     """The command of the first remedy, which `list_problems` adds."""
     commands: NotRequired[list[str]]
-    """The commands that the reason of a notice advises."""
+    """The commands of the other remedies."""
     summary: NotRequired[StatusText]
-    """The reason without the advice that has commands."""
+    """The reason as the page shows it."""
     position_key: NotRequired[str]
     """The key of the source's position, if only a reset of it ends the problem."""
     paused: NotRequired[bool]

@@ -22,6 +22,7 @@ from esb.cli.terminal import current_user, print_line, print_lines
 from esb.config.head import ConfigHead
 from esb.errors import EsbError, SecretMissing, StoreError, StoreKeyMissing
 from esb.redaction import printable
+from esb.remedies import with_commands
 lazy from esb.admin.access.payload_audit import VIEW_ACTION, list_ids
 lazy from esb.admin.api.merge_rules import AbsentJson
 lazy from esb.cli.offline_store import call_stores, record_offline
@@ -104,12 +105,14 @@ def call_path(
     except StoreKeyMissing as error:
         raise CommandError(error.format_for_terminal(), 3) from error
     except StoreError as error:
-        raise CommandError(str(error), 3) from error
+        raise CommandError(with_commands(str(error), error.remedies), 3) from error
     except SecretMissing as error:
         raise CommandError(error.format_for_terminal(), 2) from error
     except EsbError as error:
         text = "\n".join(line for line in str(error).splitlines() if line not in printed)
-        raise CommandError(f"{error.code} {text}", 2 if error.code in USAGE_CODES else 1) from error
+        raise CommandError(
+            f"{error.code} {with_commands(text, error.remedies)}", 2 if error.code in USAGE_CODES else 1
+        ) from error
 
 
 def _print_absent(response: Any, quiet: bool) -> Any:

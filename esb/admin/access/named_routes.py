@@ -21,6 +21,7 @@ from esb.engine.bus import Bus
 from esb.engine.store.outbox import engine_queries
 from esb.errors import ConfigError
 from esb.plugin.registry import is_unchanged
+from esb.remedies import CHECK
 
 
 def _check_route(limit: Limit, name: str) -> set[str]:
@@ -181,7 +182,7 @@ async def of_change(limit: Limit, request: Fields) -> Collection[str]:
             await require_no_new_breach(bus, config)
     except RulesBroken:  # its texts may be about any route
         files = ", ".join(rules.file_name for rules in find_rules(config))
-        raise Forbidden(f"the configuration on disk does not pass {files}. Run esb check to see why") from None
+        raise Forbidden(f"the configuration on disk does not pass {files}").with_remedies(CHECK.of()) from None
     return routes
 
 
@@ -234,7 +235,7 @@ async def _load_change(bus: Bus, request: Fields) -> Config:
             return (await config_versions.load_planned(bus, request["plan"], {}))[0]
         return (await config_versions.load_config(bus))[0]
     except ConfigError:
-        raise Forbidden("the configuration on disk has errors. Run esb check to see them") from None
+        raise Forbidden("the configuration on disk has errors").with_remedies(CHECK.of()) from None
 
 
 async def _differs_in_files(bus: Bus, config: Config) -> bool:

@@ -261,7 +261,11 @@ async def in_config(limit: Limit, request: Fields, response: Fields) -> Fields:
 
     The remark on the files may quote any of their sections.
     """
-    return {**_only(response, *_CONFIG_FIELDS), "files": [], "notice": response["notice"] and "esb check has a remark"}
+    return {
+        **_only(response, *_CONFIG_FIELDS),
+        "files": [],
+        "notice": response["notice"] and "the check of the configuration has a remark",
+    }
 
 
 async def in_history(limit: Limit, request: Fields, response: Fields) -> Fields:
@@ -285,7 +289,7 @@ async def in_plan(limit: Limit, request: Fields, response: Fields) -> Fields:
     are replaced, because an error, such as a broken house rule, may be about any route.
     """
     if "errors" in response:
-        return {"errors": ["the configuration on disk has errors. Run esb check to see them"]}
+        return {"errors": ["the configuration on disk has errors. Ask somebody who may see all routes"]}
     notes = [
         item
         if "target" not in item or limit.shows_target(item["target"])

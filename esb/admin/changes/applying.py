@@ -62,12 +62,13 @@ from esb.engine.store.outbox import engine_queries
 from esb.errors import ConfigError, EsbError, Problem
 from esb.message.temporary_files import temporary_folder
 from esb.plugin.registry import Registry, is_unchanged
+from esb.remedies import PLAN, SHOW_HISTORY
 
 TESTED_MESSAGES: Final = 500
 _DATED_LINE: Final = re.compile(rb"^[^#\n\d]*\d", re.MULTILINE)
 
 
-ROLLED_BACK = "the configuration on disk is not the running one: it was rolled back. Change the file, then run esb plan"
+ROLLED_BACK = "the configuration on disk is not the running one: it was rolled back. Change the file, then plan again"
 ADMIN_STAYS = "the admin API keeps its address and key until the next start"
 
 RELOAD_BY_BUS = OperatorAction(what="reload", actor="bus", why="written to disk")
@@ -185,13 +186,11 @@ async def load_planned(bus: Bus, name: str, moved: Mapping[str, str]) -> tuple[C
     Raises PlanOutdated and ConfigError."""
     config, registry = await load_config(bus)
     if len(name) < 8 or not requested_plan(bus.config, config, moved).hash.startswith(name):
-        same = (
-            "The configuration on disk is already running" if bus.config.hash == config.hash else "Run esb plan again"
-        )
+        same = ". The configuration on disk is already running" if bus.config.hash == config.hash else ""
         where = f" (the bus runs with the environment {config.environment})" if config.environment else ""
         raise PlanOutdated(
-            f"this plan does not match the configuration on disk, the running one or the --move options{where}. {same}"
-        )
+            f"this plan does not match the configuration on disk, the running one or the given moves{where}{same}"
+        ).with_remedies(PLAN.of())
     return config, registry
 
 
@@ -238,7 +237,7 @@ async def reload(bus: Bus, act: OperatorAction = RELOAD_BY_BUS, *, dry: bool = F
             await apply_config(bus, config, registry, plan, act, dry=dry)
             return plan
     problem = Problem(
-        "S573", f"the change on disk is held back: {'; '.join(risks)}", "if the change is right, run esb apply"
+        "S573", f"the change on disk is held back: {'; '.join(risks)}", "if the change is right, plan and apply it"
     )
     await asyncio.to_thread(_hold_back, bus, files, str(problem))
     raise ConfigError(problem)
@@ -264,7 +263,7 @@ async def find_earlier(bus: Bus, name: str) -> tuple[str, bytes]:
     definition = None if wanted is None else await bus.store.read(engine_queries.definition, wanted)
     if wanted is None or definition is None:
         which = f"no configuration {name} has run here" if name else "no previous configuration is known"
-        raise UnknownConfig(f"{which}. Choose a hash from esb history, then run esb rollback HASH")
+        raise UnknownConfig(f"{which}. Choose one from the history").with_remedies(SHOW_HISTORY.of())
     return wanted, definition
 
 
@@ -348,7 +347,7 @@ def _for_rollback(running: Config, earlier: Config, name: str) -> Config:
     """
     config = with_open_admin(running, earlier)
     if problems := find_restart_problems(running, config, {}):
-        hint = f"put its earlier value back into the file, restart the bus, then run esb rollback {name[:12]}"
+        hint = f"put its earlier value back into the file, restart the bus, then roll back to {name[:12]}"
         raise ConfigError([replace(item, hint=hint) if item.code == "E260" else item for item in problems])
     return config
 
@@ -408,7 +407,7 @@ async def apply_config(
         From here on a killed bus starts again with this configuration.
         """
         if bus.config.hash != plan.before:
-            raise PlanOutdated("another configuration was applied in the meantime. Run esb plan again")
+            raise PlanOutdated("another configuration was applied in the meantime").with_remedies(PLAN.of())
         await bus.parts[RotatedSecrets].record()
         await record_addresses(bus.store, config, registry)
         check()

@@ -15,6 +15,7 @@ from esb.engine.bus import Bus
 from esb.engine.store.config_changes import PlannedChange
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import EsbError
+from esb.remedies import Action
 
 log = logging.getLogger("esb.config")
 
@@ -97,9 +98,8 @@ async def check_approved(bus: Bus, plan: PlannedChange, act: OperatorAction) -> 
     if len(signed) >= needed or act.what == BREAK_GLASS:
         return
     by = f" (by {', '.join(signed)})" if signed else ""
-    raise NotApproved(
-        f"the plan has {len(signed)} of {needed} signatures{by}. To sign it, run esb approve {plan.hash[:12]}"
-    )
+    sign = Action("Sign it", "approve {plan}", "/ui/config/plan", "POST /approve").of(plan=plan.hash[:12])
+    raise NotApproved(f"the plan has {len(signed)} of {needed} signatures{by}").with_remedies(sign)
 
 
 def set_approval_warning(bus: Bus, plan: PlannedChange, act: OperatorAction) -> None:

@@ -49,7 +49,7 @@ def open_canary_share(
         if isinstance(tried, Problem):
             yield None, _note(f"{name} cannot start: {tried.message}", is_serious=True)
         elif _is_undone(after, tried):
-            yield None, _note(f"{name} was undone, and gets no messages until esb canary start")
+            yield None, _note(f"{name} was undone, and gets no messages until it is started again")
         elif not spec.share:
             yield None, _note(f"{name} only compares its results, and sends nothing")
         else:

@@ -42,6 +42,7 @@ from esb.engine.store.journeys import DeliveryRow
 from esb.engine.store.outbox import engine_queries
 from esb.engine.store.outbox.newer_values import NewerValues
 from esb.engine.store.outbox.reentry import Update
+from esb.remedies import PLAN
 
 
 class VersionJson(TypedDict):
@@ -188,9 +189,8 @@ async def reload_config(control: ControlBus, request: ReloadRequest) -> Applied:
     dry = bool(request.get("dry"))
     if bus.config.bus.reload != "watch":
         raise BadRequest(
-            'a changed configuration needs a plan. Run esb plan. Only with [bus] reload = "watch" is it '
-            "applied when the file changes"
-        )
+            'a changed configuration needs a plan. Only with [bus] reload = "watch" is it applied when the file changes'
+        ).with_remedies(PLAN.of())
     action = parse_action(request, "reload") if request.get("actor") else config_versions.RELOAD_BY_BUS
     return await _describe_change(bus, before, await config_versions.reload(bus, action, dry=dry))
 

@@ -20,6 +20,7 @@ from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import ConfigError, EsbError, StoreError, StoreKeyMissing
 from esb.message.temporary_files import temporary_folder
 from esb.plugin.registry import Registry
+from esb.remedies import START_BUS
 
 
 class NothingToCompare(EsbError):
@@ -76,7 +77,7 @@ def _load_from_other_file(wanted: Config) -> tuple[Config, Registry]:
         if names
         else f"no configuration has run with the store in {data} yet"
     )
-    raise NothingToCompare(f"{reason}, so there is nothing to compare with. Start the bus with esb run")
+    raise NothingToCompare(f"{reason}, so there is nothing to compare with").with_remedies(START_BUS.of())
 
 
 def load_previous_config(wanted: Config, registry: Registry) -> Config | None:

@@ -23,8 +23,10 @@ from esb.config.locations import differs_from_disk
 from esb.engine.bus import Bus
 from esb.errors import Busy
 from esb.message.masking import Mask
+from esb.remedies import Action
 
 PLAN_TIMEOUT_S: Final = 120.0
+_PLAN_IN_TERMINAL: Final = Action("Plan without a time limit", "plan")
 
 
 class SignedPlan(MadePlan):
@@ -101,7 +103,7 @@ async def _read_signers(bus: Bus, response: MadePlan) -> list[str]:
 async def _run_process(request: PlanJob) -> MadePlan | PlanErrors:
     output, code = await run_plan_job(request)
     if not output:
-        return {"errors": [f"the process that makes the plan ended with {code}. Run esb plan to see why"]}
+        return {"errors": [f"the process that makes the plan ended with {code}. Test fewer messages"]}
     response: MadePlan | PlanErrors = msgspec.json.decode(output)
     return response
 
@@ -121,7 +123,9 @@ async def run_plan_job(request: PlanJob) -> tuple[bytes, int | None]:
         async with asyncio.timeout(PLAN_TIMEOUT_S):
             output, _ = await process.communicate(msgspec.json.encode(request))
     except TimeoutError:
-        raise Busy(f"the plan took more than {PLAN_TIMEOUT_S:.0f} s. Test fewer messages, or use esb plan") from None
+        raise Busy(f"the plan took more than {PLAN_TIMEOUT_S:.0f} s. Test fewer messages").with_remedies(
+            _PLAN_IN_TERMINAL.of()
+        ) from None
     finally:
         if process.returncode is None:
             with suppress(ProcessLookupError):

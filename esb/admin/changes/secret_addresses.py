@@ -40,7 +40,7 @@ _RECORD: Final = ("table", "secrets")
 _ROLLBACK_HINT: Final = (
     "pause what uses the secret, put the earlier value back into {place}, roll back, and resume. Without the pause, "
     "the present address would get the earlier value. "
-    "If the present value is right, write the earlier address into the file, and run esb apply"
+    "If the present value is right, write the earlier address into the file, and apply it"
 )
 _START_HINT: Final = (
     "put the earlier value back into {place}. If the present value is right, start with a valid configuration on disk"

@@ -38,7 +38,7 @@ def _list_uses(config: Config) -> set[tuple[Place, str]]:
     return uses
 
 
-def require_readable_secrets(before: Config, after: Config, next_step: str = "run esb apply") -> None:
+def require_readable_secrets(before: Config, after: Config, next_step: str = "apply the change again") -> None:
     """Raises ConfigError if this process cannot read a new or changed secret."""
     faults = _find_faults(after, list_changed_secrets(before, after))
     hint = f"let the bus read it, then {next_step}"

@@ -13,6 +13,7 @@ from esb.clock import SystemClock
 from esb.config.with_plugins import load_last_good
 from esb.engine.routing.component_services import BusServices
 from esb.engine.store.journal_chain import OperatorAction
+from esb.remedies import PLAN, START_BUS
 
 
 async def sign_stopped(control: ControlBus, name: str, key: str, why: str) -> tuple[Collection[str], int]:
@@ -21,11 +22,11 @@ async def sign_stopped(control: ControlBus, name: str, key: str, why: str) -> tu
     """
     loaded = await asyncio.to_thread(load_last_good, control.config.file)
     if loaded is None or not loaded[0].needs_signatures_to_start:
-        raise BusNotRunning("the bus is not running. To sign a plan, start it with esb run")
+        raise BusNotRunning("the bus is not running, and only a running bus signs a plan").with_remedies(START_BUS.of())
     last, registry = loaded
     plan = config_history.requested_plan(last, control.config)
     if len(name) < 8 or not plan.hash.startswith(name):
-        raise PlanOutdated("this plan does not match the configuration on disk. Run esb plan again")
+        raise PlanOutdated("this plan does not match the configuration on disk").with_remedies(PLAN.of())
     async with BusServices(last, registry, SystemClock()) as services:
         signer = services.open_login(last.auth[last.bus.approvers]).caller({"x-api-key": key})
     act = OperatorAction(what="approve", actor=signer, why=why)

@@ -37,7 +37,7 @@ UNKNOWN: Final = {
 }
 REMARKS: Final = {
     "rekeyed": "with new content under the old order key (later messages can overtake)",
-    "missing": "of a message that has a further recipient now (esb messages replay --process-again sends it there)",
+    "missing": "of a message that has a further recipient now (process the message again to send it there)",
 }
 """The findings in words, by what an update does with the delivery."""
 

@@ -18,7 +18,7 @@ def warn_of_passed_work(db: sqlite3.Connection, letters: Sequence[DeadLetter], n
     corrected = [item for item in letters if item.edited and not item.target]
     return [
         f"the correction of {item.id} does not reach what {names.shown('target', target)} has split, gathered or "
-        f"handed over. Correct those messages too. To find them: esb trace {item.id}"
+        f"handed over. Correct those messages too. The trace of the message lists them"
         for item in corrected
         for target in dict.fromkeys(_list_passing_routes(db, item.row))
     ]

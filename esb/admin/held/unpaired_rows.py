@@ -42,7 +42,7 @@ def warn_of_unpaired(trials: Sequence[DeliveryTrial]) -> list[str]:
     as they are stored. It names the first ones, and counts the others.
     """
     fault = "has content that the running configuration no longer makes. A release sends it as it is stored"
-    cure = "To see the corrected row, use esb held replay --through now"
+    cure = "To get the corrected row, try it again with the running configuration"
     warnings = [f"{trial.id} {fault}. {cure}" for trial in trials]
     more = len(warnings) - MAX_NAMED
     return warnings if more <= 0 else [*warnings[:MAX_NAMED], f"the same applies to at least {more} more"]

@@ -18,6 +18,7 @@ from esb.config.pseudonyms import blank_pseudonyms
 from esb.config.route_graph import RouteGraph
 from esb.dry_run.explain import example_message
 from esb.redaction import noting_protected_uses
+from esb.remedies import Action
 
 MAX_PASTED_BYTES: Final = 1_000_000
 
@@ -48,8 +49,8 @@ async def explain_with(control: ControlBus, config: Config, request: PlaygroundR
     route = check_name("route", request["route"], config.routes, config.names)
     body = base64.b64decode(request["body"])
     if len(body) > MAX_PASTED_BYTES:
-        command = f"esb explain {config.names.shown('route', route)} FILE --steps"
-        raise BadRequest(f"the message has more than {MAX_PASTED_BYTES:,} bytes. Run {command}")
+        explain = Action("Explain a file", "explain {name} FILE --steps").of(name=config.names.shown("route", route))
+        raise BadRequest(f"the message has more than {MAX_PASTED_BYTES:,} bytes").with_remedies(explain)
     headers = {name.lower(): value for name, value in request.get("headers", {}).items()}
     row = example_message(route, body, headers, control.current_time, request.get("name", ""))
     redactor = Redactor(control.config).with_pasted(body, config)

@@ -20,19 +20,41 @@ from esb.message.causes import Cause
 from esb.message.masking import mask
 from esb.plugin.remote_steps import requested_route
 from esb.redaction import HIDDEN
-from esb.remedies import Remedies, Remedy
+from esb.remedies import (
+    CHECK,
+    OPEN_HELD,
+    OPEN_MESSAGE,
+    PROBE,
+    RECLAIM,
+    RESUME,
+    RESUME_BUS,
+    RETRY_NOW,
+    SHOW_HELD,
+    SHOW_NODES,
+    SHOW_PLUGINS,
+    SHOW_WAITING,
+    START_BUS,
+    TRACE_MESSAGE,
+    Action,
+    Remedies,
+    Remedy,
+    change_setting,
+    first_command,
+    with_commands,
+)
 
 TARGET_HALTS: Final = ("bus", "probed", "down")
 """The kinds of halts whose reason is an error of the target, which may have a value of a message."""
 
 
 class WaitJson(TypedDict):
-    """A `WaitReason` in a response; `type` is its command."""
+    """A `WaitReason` in a response. For a terminal, `do` is the advice with its commands, and `type` the first one."""
 
     why: Reason
     trouble: str
     since: str | None
     until: str | None
+    advice: str
     do: str
     type: str
     remedies: Remedies
@@ -53,11 +75,23 @@ class WaitReason(Struct, frozen=True):
     """The start in seconds since the epoch; None when it is unknown."""
     until: float | None
     """The end in seconds since the epoch; None when it is unknown or not set."""
-    do: str
-    """The advice for an operator."""
-    command: str = "esb status"
-    """The command to begin with."""
+    advice: str
+    """What an operator does besides the remedies. It names no command."""
     remedies: Sequence[Remedy] = ()
+    steps: str = ""
+    """For a held item: its actions in words for a terminal. The page has them as forms."""
+
+    @property
+    def do(self) -> str:
+        """The advice for a terminal. A command alone needs no words."""
+        if not self.advice and len(self.remedies) == 1 and not self.remedies[0]["setting"]:
+            return self.steps or self.command
+        return with_commands(self.advice, self.remedies)
+
+    @property
+    def command(self) -> str:
+        """The command to begin with."""
+        return first_command(self.remedies)
 
     def to_json(self, plain: WaitReason | None = None) -> WaitJson:
         """The reason as a part of a response. `plain` is the same reason without values, if this one may have any."""
@@ -66,6 +100,7 @@ class WaitReason(Struct, frozen=True):
             "trouble": (plain or self).why,
             "since": None if self.since is None else format_time(self.since),
             "until": None if self.until is None else format_time(self.until),
+            "advice": self.advice,
             "do": self.do,
             "type": self.command,
             "remedies": list(self.remedies),
@@ -92,101 +127,104 @@ class Halt(Struct, frozen=True):
         trouble = describe_code(self.code) if self.code and not self.cause else Trouble(cause=self.cause).describe()
         return replace(self, reason=trouble or NO_RIGHT)
 
-    def fill(self, text: str, target: str) -> str:
-        return text.format(name=target, reason=self.reason, connection=self.connection)
 
-
-_RESUME = "esb resume target {name}"
-_HALTS: Mapping[str, tuple[str, str, str]] = {
-    "absent": (
-        "the target cannot run: {reason}",
-        "fix the cause, then restart esb. For details, run esb plugin list",
-        "esb plugin list",
-    ),
-    "off": (
-        "the target is off in the configuration: {reason}",
-        'remove "off" from [target.{name}], then run esb plan',
-        "esb plan",
-    ),
-    "gone": (
-        "the target was removed from the configuration",
-        "add the target again, or restart esb, which parks the delivery",
-        "esb check",
-    ),
-    "table": ("paused in the configuration: {reason}", _RESUME, _RESUME),
-    "probed": (
-        "paused by the bus: {reason}",
-        f"fix the target. Then esb resumes it by itself. To resume it sooner, run {_RESUME}",
-        "esb probe {name}",
-    ),
-    "bus": (
-        "paused by the bus: {reason}",
-        f"fix the target, then run {_RESUME}. It does not resume by itself",
-        _RESUME,
-    ),
-    "rejected": (
-        "paused by the bus: {reason}",
-        f"fix the target, then run {_RESUME}. If the configuration is at fault, fix it and run "
-        "esb waiting replay {name} --through now first. Without a fix the waiting deliveries are rejected too",
-        "esb held list --target {name}",
-    ),
-    "restore": ("paused: {reason}", f"esb resume bus. For this target alone, run {_RESUME}", "esb resume bus"),
-    "person": ("paused: {reason}", _RESUME, _RESUME),
-    "connection": ("paused: {reason}", "esb resume connection {connection}", "esb resume connection {connection}"),
-    "window": (
-        "{reason}",
-        "nothing to do until the window opens. To send sooner, change window of [target.{name}], then run esb plan",
-        "esb waiting --target {name}",
-    ),
-    "down": (
-        "the target is down: {reason}",
-        "nothing to do: esb connects again. To test the target, run esb probe {name}",
-        "esb probe {name}",
-    ),
-    "held back": (
-        "the target is held back after {reason}",
-        "nothing to do: esb sends it when the time is over. To send at once, run esb waiting now {name}",
-        "esb waiting now {name}",
-    ),
-    "stalled": (
-        "the target makes no progress, because {reason}",
-        "look for locks and long work at its server. To test the target, run esb probe {name}",
-        "esb probe {name}",
-    ),
-    "queue": (
-        "the target's queue cannot be used: {reason}",
-        "fix the queue at the broker. The delivery is then sent",
-        "esb status",
-    ),
-    "broker": (
-        "the broker is not available: {reason}",
-        "fix the broker. The delivery is then sent. To test the broker, run esb doctor",
-        "esb doctor",
-    ),
-    "stopped": ("the bus is not running", "esb run", "esb run"),
-}
-"""For each kind: the reason, what to do, and the command to begin with."""
+_LIST_WAITING: Final = Action("Show what waits", "waiting", "/ui/messages?state=waiting")
+_TEST_BROKER: Final = Action("Test the broker", "doctor", "/ui/system", "GET /system")
+_UPDATE_WAITING: Final = Action(
+    "Update the waiting deliveries",
+    "waiting replay {name} --through now",
+    "/ui/targets/{name}/outdated",
+    "POST /waiting/update",
+)
+_RESTART: Final = "fix the cause, then restart esb"
+_HALTS: Final[Mapping[str, tuple[str, str]]] = frozendict(
+    {
+        "absent": ("the target cannot run: {reason}", _RESTART),
+        "off": ("the target is off in the configuration: {reason}", ""),
+        "gone": (
+            "the target was removed from the configuration",
+            "add the target again, or restart esb, which holds the delivery",
+        ),
+        "table": ("paused in the configuration: {reason}", ""),
+        "probed": ("paused by the bus: {reason}", "fix the target. Then esb resumes it by itself"),
+        "bus": ("paused by the bus: {reason}", "fix the target. It does not resume by itself"),
+        "rejected": (
+            "paused by the bus: {reason}",
+            "fix the target, then resume it. If the configuration is at fault, fix it and update the waiting "
+            "deliveries first. Without a fix they are rejected too",
+        ),
+        "restore": ("paused: {reason}", "resume the bus, or this target alone"),
+        "person": ("paused: {reason}", ""),
+        "connection": ("paused: {reason}", ""),
+        "window": ("{reason}", "nothing to do until the window opens"),
+        "down": ("the target is down: {reason}", "nothing to do: esb connects again"),
+        "held back": ("the target is held back after {reason}", "nothing to do: esb sends it when the time is over"),
+        "stalled": ("the target makes no progress, because {reason}", "look for locks and long work at its server"),
+        "queue": (
+            "the target's queue cannot be used: {reason}",
+            "fix the queue at the broker. The delivery is then sent",
+        ),
+        "broker": ("the broker is not available: {reason}", "fix the broker. The delivery is then sent"),
+        "stopped": ("the bus is not running", ""),
+    }
+)
+"""For each kind: the reason and the advice."""
 _BROKER_HALTS = ("queue", "broker")
 """Halts that affect only deliveries which go through the broker."""
 _RETRY_ADVICE: Mapping[str, str] = frozendict(
-    auth="correct the login of {name}, then run esb waiting now {name}",
-    throttled="the target is unavailable or overloaded. To retry at once, run esb waiting now {name}",
-    unknown="esb retries with the same id. To retry at once, run esb waiting now {name}",
+    auth="correct the login of {name}",
+    throttled="the target is unavailable or overloaded",
+    unknown="esb retries with the same id",
     fault="fix the plugin of {name}. The log has its traceback",
 )
-_DEFAULT_ADVICE = "esb waiting now {name} retries at once. To test the target, run esb probe {name}"
 _CLOCK_SET_BACK = "the clock was set back in the meantime"
 _WAIT_FOR_TURN = "nothing to do: it is sent as soon as the target is free"
+
+
+def switch_on(scope: str, name: str) -> Remedy:
+    """The remedy for a route or a target that is off."""
+    return change_setting('Remove "off"', scope, name, "off")
+
+
+def change_window(name: str) -> Remedy:
+    """The remedy for a target whose window is closed."""
+    return change_setting("Send sooner", "target", name, "window")
+
+
+def _list_remedies(kind: str, name: str, connection: str) -> list[Remedy]:
+    """What a person can do about a kind of halt of this target."""
+    resume = RESUME.of(scope="target", name=name)
+    probe = PROBE.of(name=name)
+    remedies = {
+        "absent": [SHOW_PLUGINS.of()],
+        "off": [switch_on("target", name)],
+        "gone": [CHECK.of()],
+        "table": [resume],
+        "probed": [probe, resume],
+        "bus": [resume],
+        "rejected": [SHOW_HELD.of(scope="target", name=name), _UPDATE_WAITING.of(name=name), resume],
+        "restore": [RESUME_BUS.of(), resume],
+        "person": [resume],
+        "connection": [RESUME.of(scope="connection", name=connection)],
+        "window": [SHOW_WAITING.of(name=name), change_window(name)],
+        "down": [probe],
+        "held back": [RETRY_NOW.of(name=name)],
+        "stalled": [probe],
+        "queue": [],
+        "broker": [_TEST_BROKER.of()],
+        "stopped": [START_BUS.of()],
+    }
+    return remedies[kind]
 
 
 def explain_halt(name: str, halt: Halt, accepted: float) -> WaitReason:
     """The wait reason of something that was accepted at this time, while its target is halted."""
     kind = "rejected" if halt.cause == "rejections" else halt.kind
-    why, do, command = (halt.fill(text, name) for text in _HALTS[kind])
+    why, advice = _HALTS[kind]
+    first = [START_BUS.of()] if halt.stopped else []
+    remedies = [*first, *_list_remedies(kind, name, halt.connection)]
     since = accepted if halt.since is None else halt.since
-    if halt.stopped:
-        do, command = f"start the bus with esb run. Then: {do}", "esb run"
-    return WaitReason(why, since, halt.until, do, command)
+    return WaitReason(why.format(reason=halt.reason), since, halt.until, advice, remedies)
 
 
 def halt_json(name: str, halt: Halt | None) -> HaltJson | None:
@@ -226,8 +264,7 @@ def explain_delivery(
     route = requested_route(row.target)
     if route is not None and (halt is None or halt.kind != "stopped"):
         why = f"request sent to route {route}, waiting for the reply"
-        do = f"esb trace {row.uid}"
-        return WaitReason(why, row.accepted_at, None, f"{do} shows where the request is", do)
+        return WaitReason(why, row.accepted_at, None, "", [TRACE_MESSAGE.of(id=row.uid)])
     kind = "" if halt is None else halt.kind
     if in_progress and kind != "stalled":
         return _explain_in_progress(row, spec)
@@ -260,20 +297,18 @@ def explain_unplanned(stage: str, accepted: float, stopped: str, halt: Halt | No
     if kind == "key":
         why = "waiting for the other nodes: one of them may have the same idempotency key"
         if halt is not None:
-            return WaitReason(
-                f"{why}, and {_HALTS['broker'][0].format(reason=halt.reason)}", accepted, None, *_HALTS["broker"][1:]
-            )
-        do = "nothing to do: esb asks again every few seconds. To list the nodes, run esb nodes"
-        return WaitReason(why, accepted, None, do, "esb nodes")
+            broker = explain_halt("", replace(halt, kind="broker"), accepted)
+            return WaitReason(f"{why}, and {broker.why}", accepted, None, broker.advice, broker.remedies)
+        return WaitReason(why, accepted, None, "nothing to do: esb asks again every few seconds", [SHOW_NODES.of()])
     if stopped:
-        do = "fix the cause, then restart esb. For details, run esb plugin list"
-        return WaitReason(f"the route is stopped: {stopped}", accepted, None, do, "esb plugin list")
+        return WaitReason(f"the route is stopped: {stopped}", accepted, None, _RESTART, [SHOW_PLUGINS.of()])
     if kind == "parts":
         do = "nothing to do: the rows are gathered when the last one is planned"
         return WaitReason("waiting for all rows of the message", accepted, None, do)
     if kind == "remote":
         do = "see its requests, which are listed as deliveries"
-        return WaitReason("requests sent to other systems, waiting for the replies", accepted, None, do, "esb waiting")
+        why = "requests sent to other systems, waiting for the replies"
+        return WaitReason(why, accepted, None, do, [_LIST_WAITING.of()])
     return WaitReason(
         "the message is not planned yet",
         accepted,
@@ -289,16 +324,16 @@ def explain_turn(accepted: float, holder: str, unfinished: MessageRow) -> WaitRe
     is_list = Stage.parse(unfinished.stage).kind == "split"
     why = f"waiting for message {holder} ({state}), {'which is being split' if is_list else 'with the same order key'}"
     is_held = unfinished.state in ("quarantined", "unmatched")
-    command = f"esb held show {unfinished.uid}" if is_held else f"esb messages show {unfinished.uid}"
-    advice = "shows what it waits for" if unfinished.state == "open" else "shows how to release or discard it"
-    return WaitReason(why, accepted, None, f"{command} {advice}", command)
+    action = OPEN_HELD if is_held else OPEN_MESSAGE
+    advice = "see what that message waits for" if unfinished.state == "open" else "release or discard that message"
+    return WaitReason(why, accepted, None, advice, [action.of(id=unfinished.uid)])
 
 
 def _explain_dead_letter(row: DeliveryRow) -> WaitReason:
     tries = row.attempt_rows
     since = row.ended_at or (tries[-1].at if tries else row.accepted_at)
-    do = delivery_next_step(row)
-    return WaitReason(f"{row.state}: {mask(row.reason)}", since, None, do)
+    remedies = [OPEN_HELD.of(id=row.id)]
+    return WaitReason(f"{row.state}: {mask(row.reason)}", since, None, "", remedies, delivery_next_step(row))
 
 
 def _explain_order(row: DeliveryRow, ahead: str, state: str) -> WaitReason:
@@ -306,8 +341,8 @@ def _explain_order(row: DeliveryRow, ahead: str, state: str) -> WaitReason:
     if is_file_line(row.order_key):
         line = "an earlier row of the same file"
     why = f"waiting for {ahead} ({state}), {line.rstrip()}"
-    do = f"esb held show {ahead}" if state in ("dead", "parked") else f"esb messages show {ahead}"
-    return WaitReason(why, row.accepted_at, None, do, do)
+    action = OPEN_HELD if state in ("dead", "parked") else OPEN_MESSAGE
+    return WaitReason(why, row.accepted_at, None, "", [action.of(id=ahead)])
 
 
 def _explain_in_progress(row: DeliveryRow, spec: TargetSpec | None) -> WaitReason:
@@ -320,11 +355,10 @@ def _explain_broker(row: DeliveryRow, halt: Halt | None) -> WaitReason:
     """The wait reason of a delivery in the broker. Which node will deliver it is unknown until its outcome is back."""
     why = "in the broker, or at the node that delivers it"
     if halt is None:
-        do = "nothing to do while a delivering node runs (esb nodes)"
-        lost = f". If the queue was emptied, run esb reclaim {row.target}"
-        return WaitReason(why, row.accepted_at, None, do + lost, "esb nodes")
-    halted, do, command = (halt.fill(text, row.target) for text in _HALTS[halt.kind])
-    return WaitReason(f"{why}; {halted}", row.accepted_at, None, do, command)
+        advice = "nothing to do while a delivering node runs. If the queue was emptied, reclaim its deliveries"
+        return WaitReason(why, row.accepted_at, None, advice, [SHOW_NODES.of(), RECLAIM.of(name=row.target)])
+    halted = explain_halt(row.target, halt, row.accepted_at)
+    return WaitReason(f"{why}; {halted.why}", row.accepted_at, None, halted.advice, halted.remedies)
 
 
 def _explain_not_due(row: DeliveryRow, now: float) -> WaitReason:
@@ -333,8 +367,7 @@ def _explain_not_due(row: DeliveryRow, now: float) -> WaitReason:
     why = f"not due yet: {mask(row.reason)}" if row.reason else "not due yet"
     if row.accepted_at > now:
         why = f"{why}: {_CLOCK_SET_BACK}"
-    do = f"esb waiting now {row.target}"
-    return WaitReason(why, row.accepted_at, row.due, do, do)
+    return WaitReason(why, row.accepted_at, row.due, "", [RETRY_NOW.of(name=row.target)])
 
 
 def _explain_retry(row: DeliveryRow, now: float, *, stopped: bool) -> WaitReason:
@@ -343,16 +376,17 @@ def _explain_retry(row: DeliveryRow, now: float, *, stopped: bool) -> WaitReason
     last = row.attempt_rows[-1]
     why = _describe_failure(row)
     if stopped:
-        return WaitReason(f"{why}; the bus is not running", first.at, None, "esb run", "esb run")
+        return WaitReason(f"{why}; the bus is not running", first.at, None, "", [START_BUS.of()])
+    probe = PROBE.of(name=row.target)
     if row.due is None or row.due <= now:
-        do = f"nothing to do: the next attempt starts soon. To test the target, run esb probe {row.target}"
-        return WaitReason(why, first.at, None, do, f"esb probe {row.target}")
+        return WaitReason(why, first.at, None, "nothing to do: the next attempt starts soon", [probe])
     if last.at > now:
         why = f"{why}; {_CLOCK_SET_BACK}"
     if last.code == QUESTION_WAIT_CODE:
         return WaitReason(why, first.at, row.due, "nothing to do: the first request could still arrive")
-    do = _RETRY_ADVICE.get(last.kind, _DEFAULT_ADVICE).format(name=row.target)
-    return WaitReason(why, first.at, row.due, do, f"esb waiting now {row.target}")
+    advice = _RETRY_ADVICE.get(last.kind, "").format(name=row.target)
+    retry = RETRY_NOW.of(name=row.target)
+    return WaitReason(why, first.at, row.due, advice, [retry] if advice else [retry, probe])
 
 
 def _describe_failure(row: DeliveryRow) -> str:

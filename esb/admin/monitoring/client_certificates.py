@@ -17,6 +17,7 @@ from esb.errors import EsbError, join_first
 from esb.groups import group_pairs
 from esb.network.pem import read_validity
 from esb.network.server_tls import EXPIRY_WARNING_S, describe_expiry
+from esb.remedies import READ_MANUAL
 
 LAST_PART_OF_LIFE: Final = 0.25
 """An expiry is a problem in it. Tools renew a short-lived certificate before that."""
@@ -94,7 +95,7 @@ def _read_expiring(control: ControlBus, uses: Mapping[str, Sequence[str]]) -> It
                 "component": f"certificate.{name}",
                 "title": f"The client certificate {name} {describe_expiry(ends, now)}",
                 "reason": f"it is used by {join_first(users, _NAMED_USES)}",
-                "command": "esb docs https",
+                "remedies": [READ_MANUAL.of(topic="https")],
             }
             yield warning, ends - now <= (ends - begins) * LAST_PART_OF_LIFE
 

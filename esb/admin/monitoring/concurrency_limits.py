@@ -17,6 +17,7 @@ from esb.config.specs.targets import TargetSpec
 from esb.engine.bus import Bus
 from esb.engine.delivery.lane import Lane
 from esb.message.part_names import Names
+from esb.remedies import READ_MANUAL, change_setting
 
 MIN_SAMPLES: Final = 3
 MAX_BUSY_SHARE: Final = 0.8
@@ -119,10 +120,10 @@ def _may_queue_inside(spec: TargetSpec) -> bool:
 def _describe(spec: TargetSpec, keys: Sequence[str], names: Names) -> InformationJson:
     name = names.shown("target", spec.name)
     limit = f"concurrency = {spec.concurrency}" if "concurrency" in keys else "the number of its connections"
-    remedy = f"raise {' and '.join(keys)} in [target.{name}]"
+    raising = [change_setting(f"Raise {key}", "target", name, key) for key in keys]
     return {
         "component": f"target.{spec.name}",
         "title": f"The backlog of target {name} grows",
-        "reason": f"{limit} limits it. If the partner takes more at once, {remedy}",
-        "command": "esb docs throttler",
+        "reason": f"{limit} limits it. If the partner takes more at once, raise {' and '.join(keys)}",
+        "remedies": [READ_MANUAL.of(topic="throttler"), *raising],
     }

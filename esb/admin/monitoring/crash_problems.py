@@ -10,6 +10,7 @@ from esb.engine.store.crash_history import CrashNotice, read_crash_notices
 from esb.engine.store.notice_table import read_summary_mark
 from esb.engine.store.sqlite.inflight_journal import mark_route
 from esb.errors import counted
+from esb.remedies import ACKNOWLEDGE, READ_MANUAL
 
 
 async def list_crash_problems(control: ControlBus) -> list[ProblemJson]:
@@ -36,16 +37,13 @@ def _describe(control: ControlBus, notice: CrashNotice, route: str, seen: str) -
         f"{', and '.join(events)} (last at {format_time(notice.at)}). "
         "Look for a fault in the log of esb, and for a lack of memory in the log of the system"
     )
-    acknowledge = f"esb resume notice {notice.name}"
     return {
         "component": f"crash.{route}".rstrip("."),
         "state": "degraded",
         "code": "M295",
         "title": title,
-        "reason": f"{summary}. To acknowledge: {acknowledge}",
-        "summary": summary,
-        "command": "esb docs M295",
-        "commands": [acknowledge],
+        "reason": summary,
+        "remedies": [READ_MANUAL.of(topic="M295"), ACKNOWLEDGE.of(name=notice.name)],
         "cause": str(notice.at),
         "seen": seen,
     }

@@ -5,6 +5,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final, Literal, TypedDict
 
 from esb.admin.api.merge_rules import MemberResponse
+from esb.admin.api.name_fields import show_source
 from esb.admin.changes.approvals import ChangeState
 from esb.admin.changes.unapplied_files import describe_unapplied
 from esb.admin.control_bus import ControlBus
@@ -35,7 +36,7 @@ from esb.engine.planner_pool.processes import ProcessPool
 from esb.errors import counted
 from esb.hooks import call_hook
 from esb.plugin.targets import Occupied
-from esb.remedies import first_command
+from esb.remedies import PLAN, READ_MANUAL, RESET_SOURCE, SHOW_WAITING, TRACE_MESSAGE, first_command
 
 _DOUBTED_COLUMN: Final = "D544"
 _DOUBTED_STREAM: Final = "D552"
@@ -120,6 +121,8 @@ def _component_problems(control: ControlBus) -> list[ProblemJson]:
             position_key = _find_position_key(control, problem["component"], code)
             if position_key:
                 problem["position_key"] = position_key
+                source = show_source(control.names, problem["component"]).removeprefix("route.")
+                problem["remedies"] = [RESET_SOURCE.of(name=source, key=position_key)]
         if problem["component"] in paused:
             problem["paused"] = True
     if control.bus.store.refusal:
@@ -164,9 +167,13 @@ async def list_problems(control: ControlBus) -> list[ProblemJson]:
 
 
 def _with_command[Entry: (ProblemJson, InformationJson)](entry: Entry) -> Entry:
-    """Adds the command of its first remedy to an entry of the status."""
+    """Adds the commands of its remedies to an entry of the status. Only an entry with a title has a first one."""
+    remedies = entry.get("remedies", [])
     if "title" in entry:
-        entry.setdefault("command", first_command(entry.get("remedies", ())))
+        entry.setdefault("command", first_command(remedies))
+    if others := [item["command"] for item in remedies if item["command"] not in ("", entry.get("command"))]:
+        entry["commands"] = others
+        entry.setdefault("summary", entry["reason"])
     return entry
 
 
@@ -197,7 +204,7 @@ def _reading_problems(control: ControlBus) -> list[ProblemJson]:
             "title": f"{counted(last.count, 'request')} of route {control.names.shown('route', route)} got no result",
             "reason": last.reason if last.count == 1 else f"{last.reason} (the reason of the last one)",
             "trouble": describe_code(last.code),
-            "command": f"esb trace {last.uid}" if last.uid else f"esb docs {last.code}",
+            "remedies": [TRACE_MESSAGE.of(id=last.uid) if last.uid else READ_MANUAL.of(topic=last.code)],
             "awaited": [item.lane.name for item in last.backends if last.is_outage or last.code != "D460"],
         }
         for route, last in failures.items()
@@ -211,14 +218,16 @@ async def _disk_config_problems(control: ControlBus) -> list[ProblemJson]:
     alarm = "" if control.bus is None else control.bus.parts[ChangeState].approval_warning
     reasons = {"table": reason, "approval": alarm}
     problems: list[ProblemJson] = [
-        {"component": name, "state": "degraded", "reason": text} for name, text in reasons.items() if text
+        {"component": name, "state": "degraded", "reason": text, "remedies": [PLAN.of()]}
+        for name, text in reasons.items()
+        if text
     ]
     if control.bus is not None and not reason:
         files = await describe_unapplied(control.bus)
         if files:
             title = "A change on disk waits"
             problems.append(
-                {"component": "table", "state": "degraded", "title": title, "reason": files, "command": "esb plan"}
+                {"component": "table", "state": "degraded", "title": title, "reason": files, "remedies": [PLAN.of()]}
             )
     return problems
 
@@ -242,7 +251,7 @@ def occupancy_information(control: ControlBus) -> list[InformationJson]:
             "title": f"Target {control.names.shown('target', name)} waits for its receiver",
             "reason": reason,
             "trouble": describe_code(Occupied.code),
-            "command": f"esb waiting --target {control.names.shown('target', name)}",
+            "remedies": [SHOW_WAITING.of(name=control.names.shown("target", name))],
         }
         for name, reason in _list_reasons(control, is_overdue=False)
     ]
@@ -257,7 +266,7 @@ def occupancy_problems(control: ControlBus) -> list[ProblemJson]:
             "code": Occupied.code,
             "title": f"Target {control.names.shown('target', name)} has waited too long for its receiver",
             "reason": reason,
-            "command": f"esb waiting --target {control.names.shown('target', name)}",
+            "remedies": [SHOW_WAITING.of(name=control.names.shown("target", name))],
         }
         for name, reason in _list_reasons(control, is_overdue=True)
     ]
@@ -273,7 +282,7 @@ def _stall_problems(control: ControlBus) -> list[ProblemJson]:
             "state": "degraded",
             "title": f"Target {control.names.shown('target', name)} makes no progress",
             "reason": reason,
-            "command": f"esb waiting --target {control.names.shown('target', name)}",
+            "remedies": [SHOW_WAITING.of(name=control.names.shown("target", name))],
         }
         for name, reason in stalls.items()
         if reason
@@ -303,4 +312,4 @@ def list_planner_information(pool: ProcessPool) -> list[InformationJson]:
 
 
 def _to_entry(title: str, reason: str) -> InformationJson:
-    return {"component": "planners", "title": title, "reason": reason, "command": "esb docs deployment"}
+    return {"component": "planners", "title": title, "reason": reason, "remedies": [READ_MANUAL.of(topic="deployment")]}

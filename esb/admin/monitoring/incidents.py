@@ -12,7 +12,19 @@ from esb.admin.api.merge_rules import gaps_of
 from esb.admin.api.name_fields import ROUTE_COMPONENTS
 from esb.errors import join_first
 from esb.groups import group_pairs
-from esb.remedies import Remedy, with_commands
+from esb.remedies import (
+    CHECK,
+    PROBE_CONNECTION,
+    RESUME,
+    SHOW_ACCOUNT,
+    SHOW_HELD,
+    SHOW_NODES,
+    SHOW_WAITING,
+    START_BUS,
+    Remedy,
+    first_command,
+    with_commands,
+)
 lazy from esb.admin.messages.waiting_reasons import HaltJson
 lazy from esb.admin.monitoring.bus_status import BusStatus, HeldCounts, ShownProblem
 lazy from esb.admin.monitoring.connections import ConnectionStatus
@@ -40,7 +52,7 @@ _NAMED_MESSAGES: Final = 5
 
 
 class Incident(Struct, frozen=True):
-    """One thing that is wrong with a component such as `target.erp`, and the command that helps first.
+    """One thing that is wrong with a component such as `target.erp`, and its remedies.
 
     `line` is its text in the terminal. It is empty where another line of `esb status` names the cause. `held` is the
     kind of the items, for an incident about held items. `cause` tells apart incidents with one title. `is_repeat`
@@ -50,7 +62,7 @@ class Incident(Struct, frozen=True):
     component: str
     title: str
     reason: str = ""
-    command: str = ""
+    remedies: Sequence[Remedy] = ()
     since: str | None = None
     line: str = ""
     held: str = ""
@@ -58,11 +70,13 @@ class Incident(Struct, frozen=True):
     is_repeat: bool = False
     parts: tuple[str, ...] = ()
     code: str = ""
-    commands: tuple[str, ...] = ()
     summary: str = ""
-    """The reason without the advice that has commands; "" if it has no such advice."""
-    position_key: str = ""
-    remedies: Sequence[Remedy] = ()
+    """A shorter reason for the page, or ""."""
+
+    @property
+    def command(self) -> str:
+        """The command that helps first, or ""."""
+        return first_command(self.remedies, "")
 
 
 def find_incidents(status: BusStatus) -> list[Incident]:
@@ -89,7 +103,7 @@ def _with_connection_pause(connection: ConnectionStatus, found: Sequence[Inciden
         f"connection.{name}",
         f"Connection {name} is paused",
         connection["paused"],
-        command=f"esb resume connection {name}",
+        [RESUME.of(scope="connection", name=name)],
         parts=tuple(connection["parts"]),
     )
     covered = [item for item in found if item.severity == "paused" and item.component in pause.parts]
@@ -251,13 +265,14 @@ def _of_connection(connection: ConnectionStatus, failures: Sequence[Incident], s
     parts = tuple(dict.fromkeys(item.component for item in failures))
     is_down = len(parts) == len(connection["parts"]) or _is_unreachable(failures[0])
     component = f"connection.{name}"
+    is_also_target = any(item["name"] == name for item in status["targets"])
     title = f"Connection {name} {'is down' if is_down else 'fails'}"
     return Incident(
         "failing",
         component,
         title,
         reason,
-        f"esb probe {component if any(item['name'] == name for item in status['targets']) else name}",
+        [PROBE_CONNECTION.of(name=name, subject=component if is_also_target else name)],
         min((item.since for item in failures if item.since), default=None),
         f"{title}: {reason}. It affects {join_first(parts, _NAMED_PARTS)}",
         parts=parts,
@@ -276,7 +291,6 @@ def _of_problems(status: BusStatus) -> Iterator[Incident]:
     for problem in status["problems"]:
         if problem.get("paused") and route_of(problem["component"]) not in by_bus:
             continue
-        commands = tuple(problem.get("commands", ()))
         summary = problem.get("summary", "")
         remedies = problem.get("remedies", ())
         if "title" in problem:
@@ -284,18 +298,16 @@ def _of_problems(status: BusStatus) -> Iterator[Incident]:
             reason = problem["reason"]
             severity = _severity_of(problem["state"])
             reason += _name_messages(problem)
-            line = with_commands(f"{title}: {reason}", remedies)
+            line = with_commands(f"{title}: {reason}", _select_acting(remedies))
             cause = problem.get("cause", "")
             yield Incident(
                 severity,
                 problem["component"],
                 title,
                 reason,
-                problem.get("command", ""),
                 remedies=remedies,
                 line=line,
                 cause=cause,
-                commands=commands,
                 summary=summary and summary + _name_messages(problem),
             )
             continue
@@ -305,7 +317,11 @@ def _of_problems(status: BusStatus) -> Iterator[Incident]:
         name = component_name(component)
         what = f"is {state} {describe_members(problem)}".rstrip()
         title = f"{name[:1].upper()}{name[1:].replace('.', ' ', 1)} {what}"
-        line = "" if component in paused or reason in restored else with_commands(f"{name} {what}: {reason}", remedies)
+        line = (
+            ""
+            if component in paused or reason in restored
+            else with_commands(f"{name} {what}: {reason}", _select_acting(remedies))
+        )
         yield Incident(
             _severity_of(state),
             component,
@@ -313,24 +329,25 @@ def _of_problems(status: BusStatus) -> Iterator[Incident]:
             reason,
             line=line,
             code=problem.get("code", ""),
-            commands=commands,
             summary=summary,
             remedies=remedies,
-            position_key=problem.get("position_key", ""),
         )
+
+
+def _select_acting(remedies: Sequence[Remedy]) -> list[Remedy]:
+    """The remedies for a line of the status. Those that only open a page to read would repeat in each line."""
+    return [item for item in remedies if item["endpoint"] or not item["page"]]
 
 
 def _name_messages(problem: ProblemJson) -> str:
     """Names the messages that a problem affects, as a suffix for its reason.
 
     The suffix is ". It affects 3 messages: ...", or "" if the problem affects fewer than two.
-
-    It affects 3 messages: ..." for the reason of a problem; "" if it affects fewer than two.
     """
     count = problem.get("message_count", 0)
     if count < 2:
         return ""
-    more = ", ... (esb status --json)" if count > _NAMED_MESSAGES else ""
+    more = ", ..." if count > _NAMED_MESSAGES else ""
     return f". It affects {count} messages: {', '.join(problem['messages'][:_NAMED_MESSAGES])}{more}"
 
 
@@ -359,22 +376,36 @@ def _of_alerts(status: BusStatus, shown: Collection[tuple[str, str]]) -> Iterato
                 item["subject"],
                 summary,
                 reason,
-                item["command"],
+                [_open_alert(item["command"], item["page"])],
                 item["since"],
                 line,
                 is_repeat=(component, severity) in shown,
             )
 
 
+def _open_alert(command: str, page: str) -> Remedy:
+    """The remedy of an alert, which has stored its command and its page."""
+    return {
+        "label": "Show the cause",
+        "command": command,
+        "page": page or "/",
+        "endpoint": "",
+        "fields": {},
+        "setting": "",
+    }
+
+
 def _of_bus(status: BusStatus) -> Iterator[Incident]:
     if not status.get("running", True):
-        yield Incident("failing", "bus", "The bus is stopped", "These figures are from its store.", "esb run")
+        yield Incident("failing", "bus", "The bus is stopped", "These figures are from its store.", [START_BUS.of()])
     elif not status.get("accepting", True):
         line = "the bus was drained and accepts no messages. Restart it"
         yield Incident("failing", "bus", "The bus accepts no messages", "It was drained. Restart it.", line=line)
     if not status.get("totals_balance", True):
         line = "the accounting does not balance"
-        yield Incident("failing", "accounting", "The accounting does NOT balance", command="esb account", line=line)
+        yield Incident(
+            "failing", "accounting", "The accounting does NOT balance", remedies=[SHOW_ACCOUNT.of()], line=line
+        )
     if lost := status["log_lines_lost"]:
         line = f"{lost} log lines were lost: the program that reads the log has ended, or its disk is full"
         yield Incident("attention", "log", f"{lost} log lines could not be written", line=line)
@@ -384,8 +415,9 @@ def _of_group(status: BusStatus) -> Iterator[Incident]:
     """Yields the incidents of the cluster: a missing broker or member, and nodes with different configurations. The
     first two have no `line`, because every command names them.
     """
+    nodes_page = [SHOW_NODES.of()]
     if status.get("alone"):
-        yield Incident("failing", "broker", "The broker is not available", "Other nodes are not shown.", "esb nodes")
+        yield Incident("failing", "broker", "The broker is not available", "Other nodes are not shown.", nodes_page)
     for item in gaps_of(status).get("absent") or ():
         what = {"stopped": "was stopped", "refused": "could not reply"}.get(item["state"], "does not respond")
         yield Incident(
@@ -393,7 +425,7 @@ def _of_group(status: BusStatus) -> Iterator[Incident]:
             "nodes",
             f"{item['name']} {what}",
             "Its messages and targets are not shown here.",
-            "esb nodes",
+            nodes_page,
             item["since"],
         )
     nodes = [node for node in status["nodes"] if node.get("table")]
@@ -402,7 +434,7 @@ def _of_group(status: BusStatus) -> Iterator[Incident]:
     if len(nodes_of_config) > 1 and len(without_addresses) > 1:
         text = "; ".join(f"{hash} on {', '.join(sorted(names))}" for hash, names in sorted(nodes_of_config.items()))
         line = f"the nodes run different configurations: {text}"
-        yield Incident("attention", "nodes", "The nodes run different configurations", command="esb nodes", line=line)
+        yield Incident("attention", "nodes", "The nodes run different configurations", remedies=nodes_page, line=line)
 
 
 def _of_targets_and_routes(status: BusStatus) -> list[Incident]:
@@ -417,18 +449,18 @@ def _of_target(target: TargetStatus, problems: Sequence[ProblemJson]) -> Iterato
     code = target.get("code", "")
     if halt is not None and halt["kind"] in _INTENDED_HALTS:
         reason = halt["why"].removeprefix("paused: ").removeprefix("paused ")  # the title says that
-        yield Incident("paused", component, f"Target {name} is paused", reason, halt["type"], halt["since"])
+        yield Incident("paused", component, f"Target {name} is paused", reason, halt["remedies"], halt["since"])
     elif halt is not None and halt["kind"] != "stopped":
         title = f"Target {name} gets nothing"
         line = _halt_line(target, halt, problems)
-        yield Incident("failing", component, title, halt["why"], halt["type"], halt["since"], line, code=code)
+        yield Incident("failing", component, title, halt["why"], halt["remedies"], halt["since"], line, code=code)
     if error := target.get("failing"):
         retrying = f". Deliveries that wait for a retry: {target['retrying']}" if target.get("retrying") else ""
         severity: Severity = "attention" if target.get("works") else "failing"
         what = "works, but earlier deliveries have failed" if target.get("works") else "fails"
         line = f"{component} {what}: {error}{retrying}"
         yield Incident(
-            severity, component, f"Target {name} {what}", error, f"esb waiting --target {name}", line=line, code=code
+            severity, component, f"Target {name} {what}", error, [SHOW_WAITING.of(name=name)], line=line, code=code
         )
     yield from list_held_incidents("target", target)
 
@@ -444,7 +476,7 @@ def list_held_incidents(scope: str, counts: HeldCounts | TargetStatus) -> Iterat
                 "attention",
                 f"{scope}.{name}",
                 f"{scope.capitalize()} {name} {what}",
-                command=f"esb held list --{scope} {name}",
+                remedies=[SHOW_HELD.of(scope=scope, name=name)],
                 line=f"{scope}.{name} {what}",
                 held=queue,
             )
@@ -470,13 +502,13 @@ def _of_routes(status: BusStatus) -> Iterator[Incident]:
     for route in status["routes"]:
         name = route["name"]
         component = f"route.{route['name']}"
+        resume = [RESUME.of(scope="route", name=name)]
         if route.get("stopped"):
             line = "" if component in reported else f"{component} is down: stopped: {route['stopped']}"
-            yield Incident("failing", component, f"Route {name} is stopped", route["stopped"], "esb check", line=line)
+            yield Incident("failing", component, f"Route {name} is stopped", route["stopped"], [CHECK.of()], line=line)
         elif route.get("paused_by_bus"):
             line = "" if component in reported else f"{component} is down: paused: {route['paused']}"
             title = f"Route {name} was paused by esb"
-            command = f"esb resume route {name}"
-            yield Incident("failing", component, title, route["paused"], command, line=line)
+            yield Incident("failing", component, title, route["paused"], resume, line=line)
         elif route.get("paused"):
-            yield Incident("paused", component, f"Route {name} is paused", route["paused"])
+            yield Incident("paused", component, f"Route {name} is paused", route["paused"], resume)

@@ -14,6 +14,7 @@ from esb.config.model import Config
 from esb.engine.mounts.private_mounts import MountView, read_bus_view, read_view
 from esb.plugin.declarations.reach import Reach
 from esb.redaction import printable
+from esb.remedies import READ_MANUAL
 
 
 class PrivatePath(Struct, frozen=True):
@@ -65,7 +66,7 @@ async def private_folder_problems(control: ControlBus) -> list[ProblemJson]:
             "code": "S588",
             "title": f"The files of {_describe_component(config, item.component)} are lost at the next stop",
             "reason": item.reason,
-            "command": "esb docs S588",
+            "remedies": [READ_MANUAL.of(topic="S588")],
         }
         for item in await asyncio.to_thread(_find_own_private_paths, config)
     ]

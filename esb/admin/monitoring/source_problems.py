@@ -13,6 +13,7 @@ from esb.engine.bus import Bus
 from esb.engine.ingress.source_runner import sources_of
 from esb.engine.ingress.stored_problems import StoredProblem, read_problems
 from esb.network.callers.gate import RefusedCall
+from esb.remedies import ACKNOWLEDGE, READ_MANUAL, Remedy
 
 MAX_PER_SOURCE: Final = 10
 TAKEOVER_S: Final = 60.0
@@ -32,16 +33,19 @@ async def list_source_problems(control: ControlBus) -> list[ProblemJson]:
 
 
 async def with_source_notices(control: ControlBus, problems: list[ProblemJson]) -> list[ProblemJson]:
-    """Adds the command that dismisses a source's stored notice (`esb resume notice ...`) to the `commands` of each
-    problem whose reason recommends it.
-    """
-    notices = [item for item in await control.query(read_problems) if item.key.startswith("notice ")]
-    for notice in notices:
-        command = f"esb resume {notice.key}"
+    """Adds the remedy that dismisses a stored notice to the problem of its source, while that is down for it."""
+    for notice in await control.query(read_problems):
         for problem in problems:
-            if problem["component"] == notice.source and command in problem["reason"]:
-                problem["commands"] = [command]
+            is_its_health = problem["component"] == notice.source and "title" not in problem
+            if is_its_health and notice.state == "down" and notice.reason in problem["reason"]:
+                problem["remedies"] = [*problem.get("remedies", ()), *_list_acknowledgements(notice)]
     return problems
+
+
+def _list_acknowledgements(item: StoredProblem) -> list[Remedy]:
+    """The remedy that dismisses a stored problem, if its key marks it as a notice."""
+    kind, _, name = item.key.partition(" ")
+    return [ACKNOWLEDGE.of(name=name)] if kind == "notice" else []
 
 
 def list_hanging_polls(control: ControlBus) -> list[ProblemJson]:
@@ -53,7 +57,7 @@ def list_hanging_polls(control: ControlBus) -> list[ProblemJson]:
             "state": "down",
             "title": f"Route {control.names.shown('route', source.route.name)} has a poll that hangs",
             "reason": source.watch.problem,
-            "command": "esb docs troubleshooting",
+            "remedies": [READ_MANUAL.of(topic="troubleshooting")],
         }
         for source in sources
         if source.watch is not None and source.watch.problem
@@ -93,7 +97,7 @@ def _describe_refusals(control: ControlBus, refusals: Mapping[str, RefusedCall],
                 "title": f"Route {shown} has refused a request {whose}",
                 "reason": f"{last.code} {last.reason} (from {last.address}, at {format_time(last.at)})",
                 "trouble": describe_code(last.code),
-                "command": f"esb docs {last.code}",
+                "remedies": [READ_MANUAL.of(topic=last.code)],
             }
             entries.append(entry)
     return entries
@@ -128,7 +132,7 @@ async def _read_entries(control: ControlBus, *, needs_person: bool) -> list[tupl
                 "component": item.source,
                 "title": f"Route {control.names.shown('route', routes[item.source, item.adapter])} {item.title}",
                 "reason": mask.text(item.reason) + (f" (and {more} more)" if more else ""),
-                "command": "esb docs troubleshooting",
+                "remedies": [READ_MANUAL.of(topic="troubleshooting"), *_list_acknowledgements(item)],
             }
             entries.append((item, entry))
     return entries

@@ -26,6 +26,7 @@ from esb.config.sections.tables.table_uses import find_table_uses
 from esb.engine.store.outbox import accounting
 from esb.hooks import call_hook
 from esb.message.part_names import Names
+from esb.remedies import SHOW_HELD
 
 _OUTDATED_REASON = "newer values have been delivered, so you can discard them"
 
@@ -150,13 +151,15 @@ def _add_outdated(status: BusStatus, counts: Iterable[tuple[str, str, str, int]]
     for component in sorted(entries.keys() & outdated.keys()):
         entries[component]["outdated"] = outdated[component]
         scope, _, name = names.shown_part(component).partition(".")
+        remedy = SHOW_HELD.of(scope=scope, name=name)
         status["information"].append(
             {
                 "component": component,
                 "title": f"{scope.capitalize()} {name} has outdated held items",
                 "reason": _OUTDATED_REASON,
                 "trouble": _OUTDATED_REASON,
-                "command": f"esb held list --{scope} {name}",
+                "remedies": [remedy],
+                "command": remedy["command"],
             }
         )
 

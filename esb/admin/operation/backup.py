@@ -18,6 +18,7 @@ from esb.config.locations import bus_data_folder
 from esb.engine.mounts.private_mounts import read_view
 from esb.engine.store.sqlite.open_checks import disk_errors
 from esb.errors import StoreError
+from esb.remedies import READ_MANUAL
 
 
 class BackedUp(WithNext):
@@ -79,7 +80,7 @@ def backup_problems(control: ControlBus) -> list[ProblemJson]:
         "component": "backup",
         "state": "degraded",
         "title": "The last backup failed",
-        "reason": f"{reason}. The next successful esb backup ends this problem",
-        "command": "esb docs backup-and-restore",
+        "reason": f"{reason}. The next successful backup ends this problem",
+        "remedies": [READ_MANUAL.of(topic="backup-and-restore")],
     }
     return [problem] if reason else []

@@ -13,6 +13,7 @@ from esb.admin.changes.waiting_update import compare_waiting
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import scopes
 from esb.admin.endpoints.declarations import NO_PREVIEW, post
+from esb.admin.messages.waiting_reasons import change_window, switch_on
 from esb.admin.monitoring.connections import read_connections
 from esb.admin.request_parsing import BadRequest, NotFound, check_name, parse_action, parse_time
 from esb.admin.request_types import Action, PauseRequest, ResumeRequest
@@ -27,6 +28,7 @@ from esb.engine.ingress.stored_problems import acknowledge_problem
 from esb.engine.store.notice_table import acknowledge_earlier, acknowledge_notice, read_summary_mark
 from esb.engine.store.outbox.transaction import Transaction
 from esb.errors import EsbError
+from esb.remedies import RESUME, SHOW_NOTICES
 
 log = logging.getLogger("esb.admin")
 
@@ -59,7 +61,7 @@ async def pause(control: ControlBus, request: PauseRequest) -> Paused:
         raise BadRequest(f"{shown} has no source, so it cannot be paused. Pause the routes that send to it")
     until = parse_time(request.get("until"))
     await bus.pauses.pause(scope, name, request["reason"], until=until, by=request.get("actor", ""))
-    return {"paused": shown, "next": f"esb resume {shown}"}
+    return {"paused": shown, "next": RESUME.of(scope=scope, name=show_scoped(control.names, name, scope))["command"]}
 
 
 @post("/resume", seen="seen", scope=scopes.RESUME_PART)
@@ -77,11 +79,12 @@ async def resume(control: ControlBus, request: ResumeRequest) -> Resumed:
     shown = f"{scope} {show_scoped(control.names, name, scope)}"
     off = _find_spec(control, scope, name).off if scope in ("target", "route") else None
     if off:
-        raise BadRequest(f'{shown} is off in the configuration ({off}). Remove "off", then run esb plan')
+        remedy = switch_on(scope, show_scoped(control.names, name, scope))
+        raise BadRequest(f"{shown} is off in the configuration ({off})").with_remedies(remedy)
     pause = bus.outbound.lanes[name].flow.pause if scope == "target" and name in bus.outbound.lanes else None
     if pause is not None and pause.by == BY_OPENING_HOURS:
-        hint = "It resumes when the window opens. To send sooner, change the window, then run esb plan"
-        raise BadRequest(f"{shown} is {pause.reason}. {hint}")
+        remedy = change_window(control.names.shown("target", name))
+        raise BadRequest(f"{shown} is {pause.reason}. It resumes when the window opens").with_remedies(remedy)
     outdated = await _warn_of_outdated(control, name) if scope == "target" else None
     targets = _list_targets(control, scope, name)
     if scope == "connection":
@@ -93,7 +96,11 @@ async def resume(control: ControlBus, request: ResumeRequest) -> Resumed:
         bus.services.logins.renew(connections[name]["parts"])
     if connection := bus.pauses.find_paused_connection(scope, name):
         resumed = f"{shown}, but its connection {connection} is still paused"
-        return {"resumed": resumed, "outdated": outdated, "next": f"esb resume connection {connection}"}
+        return {
+            "resumed": resumed,
+            "outdated": outdated,
+            "next": RESUME.of(scope="connection", name=connection)["command"],
+        }
     response: Resumed = {"resumed": shown.rstrip(), "outdated": outdated, "next": "esb status"}
     figures = await control.query(message_queries.targets) if targets else []
     if dead := {item.target: item.dead for item in figures if item.target in targets and item.dead}:
@@ -136,7 +143,7 @@ async def _acknowledge(control: ControlBus, request: ResumeRequest) -> Resumed:
         effect = ": from the next poll on, pages of this form count as empty. Other pages are still reported"
         was_stored = await control.access.commit(partial(acknowledge_problem, name=name, action=action))
     if not was_stored:
-        raise NotFound(f"there is no notice {name!r:.60}. Run esb status --all to see the names")
+        raise NotFound(f"there is no notice {name!r:.60}").with_remedies(SHOW_NOTICES.of())
     if control.bus is not None:
         control.bus.notices.forget(name)
     return {"resumed": f"notice {name}{effect}", "outdated": None, "next": "esb status"}

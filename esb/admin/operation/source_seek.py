@@ -26,6 +26,7 @@ from esb.engine.store.outbox import positions
 from esb.errors import EsbError, OptionError, StoreError, Unavailable, describe, with_hint
 from esb.plugin.sources import Seek
 from esb.redaction import printable
+from esb.remedies import SHOW_NODES, Action
 
 SEEK_PATH: Final = "/sources/seek"
 RELEASE_PATH: Final = "/sources/release"
@@ -63,8 +64,8 @@ async def seek_source(control: ControlBus, request: SeekSourceRequest) -> Source
         raise BadRequest(f"source {source} ({spec.component.name}) cannot be set to an offset or a time{hint}")
     seek = _parse_seek(request)
     if reason := await _release_everywhere(control, name, ()):
-        hint = f"esb pause route {route} --reason TEXT" if reason == _STILL_OPEN else "esb nodes"
-        raise SourceNotClosed(f"nothing is changed: {reason}. Run {hint}")
+        remedy = _PAUSE_ROUTE.of(name=route) if reason == _STILL_OPEN else SHOW_NODES.of()
+        raise SourceNotClosed(f"nothing is changed: {reason}").with_remedies(remedy)
     offsets = await _seek_at_broker(control, f"route.{name}", spec, seek)
     try:
         reason = await _release_everywhere(control, name, list(offsets))
@@ -99,6 +100,7 @@ async def release_source(control: ControlBus, request: ReleaseSourceRequest) -> 
     return {"is_closed": True}
 
 
+_PAUSE_ROUTE: Final = Action("Pause the route", "pause route {name} --reason TEXT", "/ui/routes/{name}", "POST /pause")
 _STILL_OPEN: Final = "the source is not paused and closed everywhere"
 
 

@@ -26,6 +26,7 @@ from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.shared_checkpoints import read_shared_checkpoint
 from esb.engine.store.sqlite import cursor_table
 from esb.engine.store.sqlite.locations import find_stores
+from esb.remedies import RUN_SOURCE
 
 
 class SourcePosition(TypedDict):
@@ -103,7 +104,8 @@ async def reset_source(control: ControlBus, request: ResetSourceRequest) -> Sour
         raise _no_position(shown, component.name)
     check_name("source", name, known, control.names)
     if "runs at reset" in known[name].traits and not request.get("values"):
-        raise BadRequest(f"source {shown} has no position to reset. To start it now: esb sources run {shown}")
+        run = RUN_SOURCE.of(name=shown, route=shown.partition(".")[0])
+        raise BadRequest(f"source {shown} has no position to reset").with_remedies(run)
     reset = _encode_reset(control, request.get("id"), request.get("values") or {})
     position = await _describe(control, name, known[name], reset)
     if not position:

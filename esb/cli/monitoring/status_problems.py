@@ -4,8 +4,10 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from esb.admin.monitoring.incidents import STATE_OF_QUEUE, UNSHOWN_PROBLEMS, find_problems, problems_by_line
 from esb.errors import counted
+from esb.remedies import SHOW_HELD, first_command, with_commands
 lazy from esb.admin.monitoring.bus_status import BusStatus
 lazy from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
+lazy from esb.admin.serializers import InformationJson
 
 STATE_OF_KIND = frozendict({"held": "held", **STATE_OF_QUEUE})
 """The state of an item for each kind of held items."""
@@ -33,10 +35,15 @@ def list_information(response: BusStatus, is_unfolded: bool) -> list[str]:
     """
     entries = response["information"]
     shown = [item for item in entries if is_unfolded or item["component"] == UNSHOWN_PROBLEMS]
-    lines = [f"note: {item['title']}: {item['reason']} ({item['command']})" for item in shown]
+    lines = list(map(_format_note, shown))
     if len(entries) > len(shown):
         lines.append(f"{counted(len(entries) - len(shown), 'note')} for your information: esb status --all")
     return lines
+
+
+def _format_note(item: InformationJson) -> str:
+    others = [remedy for remedy in item.get("remedies", ()) if remedy["command"] != item["command"]]
+    return f"note: {item['title']}: {with_commands(item['reason'], others)} ({item['command']})"
 
 
 def needs_attention(response: BusStatus) -> bool:
@@ -85,7 +92,7 @@ def _halt_command(target: TargetStatus) -> str:
     """Returns the command to run next for a halted target. That is `esb resume` if all its rejected deliveries were
     handled already.
     """
-    command = target["halt"]["type"] if target["halt"] else ""
-    name = target["name"]
-    is_handled = command.startswith("esb held list") and not (target["dead"] or target["parked"])
-    return f"esb resume target {name}" if is_handled else command
+    remedies = target["halt"]["remedies"] if target["halt"] else []
+    is_about_held = SHOW_HELD.of(scope="target", name=target["name"]) in remedies
+    is_handled = is_about_held and not (target["dead"] or target["parked"])
+    return first_command(remedies[-1:] if is_handled else remedies)

@@ -13,7 +13,6 @@ from esb.features.page.overview import read_overview
 from esb.features.page.page_part import list_parts
 from esb.features.page.page_request import ActionNotice, PageRequest, Refused
 from esb.features.page.parts import done
-from esb.features.page.remedies import list_remedies
 from esb.features.page.rendering import url
 from esb.remedies import CONFIRMATION_PAGE, SEND_AGAIN, Action
 
@@ -66,9 +65,7 @@ def _find_seen(status: BusStatus, address: str) -> str | None:
     """Returns the marks of the entries of the status that the decision at this address ends, if they have any."""
     marks = []
     for entry in (*status["problems"], *status["information"]):
-        remedies = entry.get("remedies") or list_remedies(
-            entry["component"], "", [entry.get("command", ""), *entry.get("commands", ())]
-        )
+        remedies = entry.get("remedies", ())
         if entry.get("seen") and any(remedy["page"] == address for remedy in remedies):
             marks.append(entry["seen"])
     return ",".join(marks) or None

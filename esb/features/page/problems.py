@@ -13,10 +13,9 @@ from esb.admin.monitoring.incidents import SEVERITIES, Incident, list_incidents,
 from esb.admin.request_parsing import parse_kind
 from esb.admin.request_types import HeldListRequest, LastAnswerRequest
 from esb.features.page.formats import format_count
-from esb.features.page.remedies import list_remedies
-from esb.features.page.rendering import command, url
+from esb.features.page.rendering import url
 from esb.groups import group_pairs
-from esb.remedies import Remedy
+from esb.remedies import Remedy, first_command
 lazy from esb.admin.monitoring.bus_status import BusStatus
 lazy from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
 lazy from esb.admin.serializers import GroupJson, NamedTime
@@ -30,7 +29,6 @@ _CANARY_ADVICE: Final = (
     "All messages take the earlier configuration again. Check those that the trial has sent. "
     "Correct the new configuration, then start another trial."
 )
-_DRIFT_COMMAND: Final = "esb quality"
 _PAGES: Final = frozendict(
     connection=("Open the connections", "/ui/connections"),
     table=("Open the configuration", "/ui/config"),
@@ -51,8 +49,8 @@ class PageProblem(Struct, frozen=True, kw_only=True):
     """A problem of the bus, as the page shows it. `routes` are the affected entries of the status. `messages` is the
     number of messages that it holds up, `impact` says that in words. `page` is the text and the address of the link to
     its details. `attempts` or `held_group` selects the items whose `answer` explains it. `parts` are the
-    components that fail with a connection. `held` counts the held items of each route. `summary` is the reason without
-    commands, or the title of held items. `position_key` is the key of a source's position that needs a reset.
+    components that fail with a connection. `held` counts the held items of each route. `summary` is a shorter reason,
+    or the title of held items.
     """
 
     id: str
@@ -62,7 +60,7 @@ class PageProblem(Struct, frozen=True, kw_only=True):
     reason: str
     since: str | None
     routes: "Sequence[RouteStatus]"
-    command: str
+    remedies: Sequence[Remedy]
     page: tuple[str, str]
     advice: str = ""
     messages: int = 0
@@ -73,30 +71,17 @@ class PageProblem(Struct, frozen=True, kw_only=True):
     parts: tuple[str, ...] = ()
     held: Mapping[str, int] = {}
     code: str = ""
-    commands: Sequence[str] = ()
     summary: str = ""
-    position_key: str = ""
-    given: Sequence[Remedy] = ()
-
-    @property
-    def remedies(self) -> list[Remedy]:
-        """The buttons beside the link to `page`. Held items have their actions on that page."""
-        if self.held:
-            return []
-        return list(self.given) or list_remedies(
-            self.component, self.code, [self.command, *self.commands], self.position_key
-        )
 
     @property
     def page_reason(self) -> str:
-        """The text for the page, which has buttons in place of the commands in `reason`."""
+        """The text for the page, which has less room than a terminal."""
         return self.summary or self.reason
 
     @property
-    def needs_shell(self) -> bool:
-        """Whether the problem has a command for which no page has a button."""
-        has_page = self.command == "esb nodes" or (self.page != _SYSTEM_PAGE and self.component != "canary")
-        return bool(self.command) and not (has_page or self.remedies)
+    def command(self) -> str:
+        """The command that helps first, or ""."""
+        return first_command(self.remedies, "")
 
     @property
     def stops_bus(self) -> bool:
@@ -143,9 +128,7 @@ def list_notes(status: BusStatus) -> list[PageProblem]:
             reason=item["reason"],
             since=None,
             routes=(),
-            command=item.get("command", ""),
-            given=item.get("remedies", ()),
-            commands=item.get("commands", ()),
+            remedies=item.get("remedies", ()),
             summary=item.get("summary", ""),
             page=_SYSTEM_PAGE,
         )
@@ -194,13 +177,7 @@ def _from_incident(
         page = ("Open the table", url("/ui/tables", name, "history"))
     else:
         page = ("Open the route", url("/ui/routes", route)) if hit else _PAGES.get(kind, _SYSTEM_PAGE)
-    reason = incident.reason
-    next_command = incident.command
-    if kind == "route" and incident.severity == "paused":
-        next_command = command("resume", "route", name)
-    elif kind == "drift":
-        reason = incident.summary or reason
-        next_command = _DRIFT_COMMAND
+    reason = (incident.summary or incident.reason) if kind == "drift" else incident.reason
     return PageProblem(
         id=f"{incident.component}-{incident.held or incident.severity}",
         severity=incident.severity,
@@ -209,11 +186,8 @@ def _from_incident(
         reason=reason,
         since=incident.since or since.get(incident.component),
         routes=hit,
-        command=next_command,
-        commands=incident.commands,
         summary=incident.summary,
-        position_key=incident.position_key,
-        given=incident.remedies,
+        remedies=incident.remedies,
         code=incident.code,
         page=page,
         advice=_CANARY_ADVICE if kind == "canary" else "",
@@ -243,7 +217,7 @@ def _with_target(problem: PageProblem, target: TargetStatus) -> PageProblem:
     attempts = LastAnswerRequest(target=target["name"])
     if halt is not None and (problem.severity == "paused" or halt["why"] == problem.reason):
         is_explained = halt["kind"] in ("bus", "probed")
-        advice = "" if halt["do"] == problem.command else halt["do"]
+        advice = halt["advice"]
     else:
         is_of_retries = problem.severity == "failing" or problem.reason == target.get("failing")
         is_explained = bool(target.get("failing")) and is_of_retries

@@ -114,7 +114,7 @@ async def retry_now(page_request: PageRequest) -> web.Response:
         text += f" {describe_left(response['left'])}."
     notice = done(response, text, command("now", name))
     if halt := response["halt"]:
-        notice = ActionNotice("attention", f"{text} But {describe_halt(halt)}.", halt["type"])
+        notice = ActionNotice("attention", f"{text} But {describe_halt(halt)}.", remedies=halt["remedies"])
     return page_request.redirect(part_url("target", name), notice)
 
 

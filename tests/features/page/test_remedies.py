@@ -15,7 +15,6 @@ from support.waiting import until
 
 from esb.engine.routing.plan_context import DecisionLog
 from esb.engine.store.records import DeliveryState, MessageState
-from esb.features.page.remedies import list_remedies
 from esb.features.page.site import ACTIONS
 from esb.features.page.states import show_state
 from esb.message.guesses import WORK, Guess, Work, call_with
@@ -91,25 +90,6 @@ async def test_each_decision_reaches_its_endpoint(bus: PageBus) -> None:
         assert response.status == (400 if kind in refusals else 200), kind
         if kind in refusals:
             assert refusals[kind] in html.fromstring(await response.text()).get_element_by_id("notice").text_content()
-
-
-@pytest.mark.parametrize(
-    ("component", "address"),
-    [
-        ("clock", "clock"),
-        ("restore", "restore"),
-        ("counters", "counters"),
-        ("drift.orders", "drift?name=orders"),
-        ("ack.edi.4f", "ack?name=4f"),
-    ],
-)
-def test_a_problem_has_the_button_that_ends_it(component: str, address: str) -> None:
-    assert [remedy["page"] for remedy in list_remedies(component, "", ())] == [f"/ui/problems/{address}"]
-
-
-def test_a_doubted_position_has_a_button_for_its_column() -> None:
-    [remedy] = list_remedies("route.rows", "D544", (), position_key="id")
-    assert remedy["page"] == "/ui/problems/source?name=rows&key=id"
 
 
 @pytest.mark.slow

@@ -17,7 +17,6 @@ from esb.admin.request_parsing import UnknownName
 from esb.config.loader import load
 from esb.config.model import Config
 from esb.engine.bus import open_bus
-from esb.features.page.remedies import list_remedies
 from esb.features.sql_lookups.queries import RowsVanished
 from esb.plugin.registry import load_plugins
 
@@ -103,7 +102,7 @@ async def test_the_status_reports_vanished_rows_until_they_return_or_are_accepte
 
         [problem] = await until(problems)
         assert "esb resume lookup products" in problem.reason and count_rows(bus.config) == 10
-        [button] = list_remedies(problem.component, problem.code, [])
+        [button] = problem.remedies
         assert (button["label"], button["page"]) == ("Accept the new rows…", "/ui/problems/lookup?name=products")
         await asyncio.to_thread(stock, tmp_path, 10)
         await until(is_well)
