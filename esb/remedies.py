@@ -233,6 +233,41 @@ RESET_SOURCE: Final = Action(
     kind="source",
     effect="The source reads from the new position. An earlier one can repeat messages. A later one skips some.",
 )
+SEEK_SOURCE: Final = Action(
+    "Reset the source",
+    "sources reset {name} --offset OFFSET",
+    endpoint="POST /sources/seek",
+    fields={"name": "{name}"},
+    kind="offset",
+    effect="Pause the route first. esb then sets the position at the broker. Messages that are read again are "
+    "delivered again, and messages that are skipped are never read.",
+)
+REPLAY_EVENTS: Final = Action(
+    "Replay the events",
+    "topics replay {name} --from TIME",
+    endpoint="POST /topics/replay",
+    fields={"name": "{name}"},
+    kind="events",
+    effect="The subscription gets the events since this time as new messages, so the targets of its route can get "
+    "them a second time. Other subscriptions are not affected.",
+)
+FORGET_NODE: Final = Action(
+    "Forget the node",
+    "nodes forget {name}",
+    endpoint="POST /nodes/forget",
+    fields={"name": "{name}"},
+    kind="node",
+    effect="Do this only if the node will never come back. The other nodes stop waiting for it, and take over its "
+    "work without its store.",
+)
+TEST_CHANNEL: Final = Action(
+    "Send a test",
+    "alerts test {name}",
+    endpoint="POST /alerts/test",
+    fields={"channel": "{name}"},
+    kind="channel",
+    effect="The channel gets one test notification now, which its readers will see. No incident is opened.",
+)
 RECLAIM: Final = Action(
     "Reclaim",
     "reclaim {name}",

@@ -32,7 +32,8 @@ from esb.remedies import RUN_SOURCE
 class SourcePosition(TypedDict):
     """The position of one source.
 
-    `stored_offsets` has the offset of the last stored message of each partition.
+    `stored_offsets` has the offset of the last stored message of each partition. `reset_keys` has the values that a
+    reset takes, each with its explanation. `can_restart` says whether it also takes none.
     """
 
     name: Identity[SourceName]
@@ -40,6 +41,8 @@ class SourcePosition(TypedDict):
     position: str
     running_at: str
     stored_offsets: Annotated[dict[str, int], positions.highest]
+    reset_keys: dict[str, str]
+    can_restart: bool
 
 
 class SourceList(TypedDict):
@@ -78,6 +81,8 @@ async def list_sources(control: ControlBus, request: Withholding) -> SourceList:
                     "position": position,
                     "running_at": position if source in running else "",
                     "stored_offsets": offsets,
+                    "reset_keys": _list_reset_keys(spec),
+                    "can_restart": await _can_restart(control, name, spec),
                 }
             )
     return {"sources": sources, "lags": list_source_lags(control, by_partition=True)}
@@ -89,6 +94,28 @@ async def _read_position(control: ControlBus, name: str, spec: SourceSpec) -> st
         return await _describe(control, name, spec, reset)
     except BadRequest as error:
         return f"the position of its last reset no longer fits its options: {error}"
+
+
+def _list_reset_keys(spec: SourceSpec) -> dict[str, str]:
+    reset_keys = spec.component.reset_keys
+    return {} if reset_keys is None else dict(reset_keys(spec.options))
+
+
+async def _can_restart(control: ControlBus, name: str, spec: SourceSpec) -> bool:
+    """Whether a reset without values takes the source back to its start."""
+    if spec.component.position is None or "runs at reset" in spec.traits:
+        return False
+    try:
+        return bool(await _describe(control, name, spec, _encode_reset(control, None, {})))
+    except BadRequest:
+        return False
+
+
+async def can_reset(control: ControlBus, name: str, spec: SourceSpec) -> bool:
+    """Whether the source with this stored name has a position that a reset can change."""
+    if spec.component.position is not None and _list_reset_keys(spec):
+        return bool(await _read_position(control, name, spec))
+    return await _can_restart(control, name, spec)
 
 
 @post("/sources/reset", seen=NO_PREVIEW)

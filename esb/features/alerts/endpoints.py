@@ -28,10 +28,11 @@ class TestAlertRequest(Action):
 
 
 class AlertList(TypedDict):
-    """The incidents, and the names of the configured alerts (`watched`)."""
+    """The incidents, the names of the configured alerts (`watched`), and those of the channels."""
 
     incidents: list[IncidentJson]
     watched: list[str]
+    channels: list[str]
 
 
 class ChannelTested(TypedDict):
@@ -50,7 +51,7 @@ async def _keep_own(limit: Limit, request: Fields, response: Fields) -> Fields:
         for name, alert in limit.control.config.alerts.items()
         if any(map(alert.spec.covers_route, limit.routes)) or any(map(limit.shows_target, alert.spec.targets))
     ]
-    return {"incidents": incidents, "watched": sorted(watched)}
+    return {"incidents": incidents, "watched": sorted(watched), "channels": []}
 
 
 @get("/alerts", scope=RouteScope(("see",), keep=_keep_own))
@@ -58,7 +59,11 @@ async def list_alerts(control: ControlBus, request: AlertsRequest) -> AlertList:
     """The open incidents, the newest first; with `all` the resolved ones too."""
     incidents = await read_incidents(control.query)
     shown = [item for item in incidents if item.resolved is None or item.unsent or request.get("all")]
-    return {"incidents": [incident_json(item) for item in shown], "watched": sorted(control.config.alerts)}
+    return {
+        "incidents": [incident_json(item) for item in shown],
+        "watched": sorted(control.config.alerts),
+        "channels": sorted(control.config.channels),
+    }
 
 
 @post("/alerts/test", seen=NO_PREVIEW, ask="one")

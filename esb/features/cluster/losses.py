@@ -1,6 +1,7 @@
 """The record of what was lost with a forgotten node. Every node saves it, and shows it in `esb account`."""
 
 import sqlite3
+from collections.abc import Sequence
 from typing import Final
 
 import msgspec
@@ -21,6 +22,21 @@ _WORDS: Final = frozendict(
     unplanned=("not split or planned to the end in", "not split or planned to the end in"),
     grouped=("in open groups of", "in open groups of"),
 )
+
+
+def list_consequences(loss: LossJson, homes: Sequence[str], shown_time: str) -> list[str]:
+    """Says what forgetting a node costs. `homes` are the routes that run on it, and `shown_time` is `loss["at"]`."""
+    if loss["at"] is None:
+        held = f"what node {loss['node']} held is not known: no mark of it can be read at the broker"
+        lost = "Its messages and its audit log"
+    else:
+        held = f"node {loss['node']} held at {shown_time}: {loss['summary']}"
+        lost = "These, and what it accepted later,"
+    lines = [held, f"{lost} are lost, unless its disk or its mirror comes back."]
+    if homes:
+        lines.append(f"It is the home of {', '.join(homes)}.")
+        lines.append("The next home lacks its once keys and newest values, so it may let repeats through.")
+    return lines
 
 
 def describe_loss(node: str, name: str, mark: StoreVersion | None, names: Names = NO_NAMES) -> LossJson:

@@ -1,8 +1,5 @@
 """`esb evidence` writes the signed documents and receipts of a message into a folder."""
 
-import gzip
-import re
-from base64 import b64decode
 from pathlib import Path
 
 import click
@@ -10,6 +7,7 @@ import click
 from esb.cli.client import call_api
 from esb.cli.options import config_option, unmask_option
 from esb.cli.terminal import print_line
+from esb.features.evidence.files import name_file, unpack
 lazy from esb.admin.messages.message_trace import trace_message
 lazy from esb.admin.request_types import TraceRequest
 lazy from esb.features.evidence.endpoints import EvidenceFile, EvidenceRequest, read_evidence
@@ -35,20 +33,11 @@ def evidence(message: str, folder: Path, unmask: str | None, file: Path | None) 
         raise click.ClickException("the message has no evidence: it has not gone by AS2, or its bodies are pruned")
     folder.mkdir(parents=True, exist_ok=True)
     for piece in pieces.values():
-        path = folder / _file_name(piece)
-        path.write_bytes(gzip.decompress(b64decode(piece["content"])))
+        path = folder / name_file(piece)
+        path.write_bytes(unpack(piece))
         print_line(str(path))
 
 
 def _read_pieces(file: Path | None, uid: str, unmask: str | None) -> dict[str, EvidenceFile]:
     found = call_api(file, read_evidence, EvidenceRequest(id=uid, unmask=unmask))
     return {piece["id"]: piece for piece in found["files"]}
-
-
-def _file_name(piece: EvidenceFile) -> str:
-    """Returns a unique file name for a signed document or receipt.
-
-    A document that was sent again with other content has two names.
-    """
-    name = re.sub(r"[^\w.-]", "-", piece["name"])
-    return f"{name}.{piece['id'][:8]}.eml"

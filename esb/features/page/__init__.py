@@ -19,7 +19,7 @@ lazy from esb.features.page.commands import announce_page, render_status_file
 lazy from esb.features.page.page_part import PagePart
 lazy from esb.features.page.site import ACTIONS, MENU, PAGES, add_pages
 
-NEEDS = ("counters",)
+NEEDS = ("cluster", "counters")
 
 
 @hook

@@ -1,4 +1,4 @@
-"""The page on which a person confirms an action that ends a problem."""
+"""The page on which a person confirms an action, such as one that ends a problem."""
 
 from collections.abc import Mapping
 from typing import Any, NotRequired, TypedDict
@@ -9,21 +9,20 @@ from aiohttp import web
 from esb.admin.endpoints import Endpoint, list_endpoints
 from esb.admin.monitoring.bus_status import BusStatus
 from esb.admin.request_parsing import BadRequest, NotFound
+from esb.features.page.decision_forms import FORMS, Answers, DecisionForm, Outlook
 from esb.features.page.overview import read_overview
 from esb.features.page.page_part import list_parts
 from esb.features.page.page_request import ActionNotice, PageRequest, Refused
 from esb.features.page.parts import done
 from esb.features.page.rendering import url
-from esb.remedies import CONFIRMATION_PAGE, SEND_AGAIN, Action
+from esb.remedies import CLOSE_INTERCHANGE, CONFIRMATION_PAGE, Action
 
 
 class _Decided(TypedDict):
-    """The response of the endpoint of any decision. All have `next`. `selected` and `warnings` are of a replay."""
+    """The response of the endpoint of an action that needs only a reason."""
 
     next: str
     later: NotRequired[int]
-    selected: NotRequired[int]
-    warnings: NotRequired[list[str]]
 
 
 def _find_action(page_request: PageRequest) -> tuple[Action, Endpoint]:
@@ -56,6 +55,7 @@ async def _render(page_request: PageRequest, typed: Mapping[str, str], **values:
         problems=problems,
         seen=_find_seen(overview.status, address),
         typed=typed,
+        outlook=await _look_ahead(page_request, typed.get("name", "")),
         token=uuid4().hex,
         **values,
     )
@@ -76,54 +76,45 @@ async def decide(page_request: PageRequest) -> web.Response:
 
     A refusal shows the form again, with what was typed.
     """
-    action, endpoint = _find_action(page_request)
+    action, _ = _find_action(page_request)
     form = await page_request.form()
+    answers = {"name": "", "key": "", "reason": ""} | {name: text.strip() for name, text in form.items()}
     try:
-        fields = _read_fields(action, endpoint, form)
-        response = await page_request.call_path(_Decided, "POST", endpoint.path, **fields)
+        return await _find_form(action).carry_out(page_request, answers)
     except (BadRequest, Refused) as error:
-        if isinstance(error, Refused) and error.status not in (400, 404):
+        if isinstance(error, Refused) and error.status not in (400, 404, 409):
             raise
-        return await _render(
-            page_request, form, notice=ActionNotice("failing", f"Nothing was done: {error}."), http_status=400
-        )
-    if action is SEND_AGAIN:
-        warnings = "".join(f" Warning: {warning}." for warning in response.get("warnings", ()))
-        if not response.get("selected"):
-            return page_request.redirect("/", done(response, "Nothing is left to send.", ""))
-        return page_request.redirect(
-            url("/ui/replays", form["token"]), done(response, f"Sending has begun.{warnings}", "")
-        )
+        notice = ActionNotice("failing", f"Not done: {error}.", remedies=error.remedies)
+        return await _render(page_request, form, notice=notice, http_status=400)
+
+
+def _find_form(action: Action) -> DecisionForm:
+    return FORMS.get(action.kind, DecisionForm(_confirm))
+
+
+async def _look_ahead(page_request: PageRequest, name: str) -> Outlook:
+    """Reads the consequences of the action, for a person who may take it."""
+    action, endpoint = _find_action(page_request)
+    look_ahead = _find_form(action).look_ahead
+    if look_ahead is None or page_request.refusal("POST", endpoint.path):
+        return Outlook()
+    return await look_ahead(page_request, name)
+
+
+async def _confirm(page_request: PageRequest, answers: Answers) -> web.Response:
+    """Carries out an action that needs only a reason."""
+    action, endpoint = _find_action(page_request)
+    common = {
+        "reason": answers["reason"],
+        "seen": answers.get("seen"),
+        "id": uuid4().hex,  # all workers and nodes must see one action
+    }
+    fields: dict[str, object] = {item.name: common[item.name] for item in endpoint.parameters if item.name in common}
+    fields |= action.of(name=answers["name"], key=answers["key"])["fields"]
+    if action is CLOSE_INTERCHANGE:
+        fields["ids"] = [answers["name"]]
+    response = await page_request.call_path(_Decided, "POST", endpoint.path, **fields)
     if response.get("later"):
         text = "The problem has changed since you looked, so it stays open."
         return page_request.redirect("/", ActionNotice("attention", text))
     return page_request.redirect("/", done(response, f"{action.label}: done.", ""))
-
-
-def _read_fields(action: Action, endpoint: Endpoint, form: Mapping[str, str]) -> dict[str, object]:
-    """Builds the request for the endpoint of an action from its form. Raises BadRequest."""
-    kind = action.kind
-    name = form.get("name", "")
-    value = form.get("value", "").strip()
-    common = {
-        "reason": form.get("reason", "").strip(),
-        "seen": form.get("seen"),
-        "id": uuid4().hex,  # all workers and nodes must see one action
-    }
-    fields: dict[str, object] = {item.name: common[item.name] for item in endpoint.parameters if item.name in common}
-    fields |= action.of(name=name, key=form.get("key", ""))["fields"]
-    if kind == "ack":
-        fields["ids"] = [name]
-    if kind == "counter":
-        try:
-            fields["number"] = int(value)
-        except ValueError:
-            raise BadRequest("the next number must be an integer") from None
-    if kind == "source":
-        fields["values"] = {form.get("key", ""): value}
-    if kind == "resend":
-        if not (name and form.get("key")):
-            raise BadRequest("the notice or its target is missing")
-        fields["seen"] = None  # the mark is of the notice, not of its deliveries
-        fields["name"] = form.get("token")  # a form that is posted twice starts one replay
-    return fields

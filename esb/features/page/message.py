@@ -129,7 +129,7 @@ async def _render(page_request: PageRequest, unmask: UnmaskFields) -> web.Respon
     return page_request.render(
         "message.html",
         message=message,
-        actions=[part.message_actions(page_request, message) for part in list_parts() if part.message_actions],
+        actions=[await part.message_actions(page_request, message) for part in list_parts() if part.message_actions],
         causes=[
             await part.message_causes(page_request, message["route"]) for part in list_parts() if part.message_causes
         ],

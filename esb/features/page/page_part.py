@@ -55,7 +55,7 @@ class PagePart(Struct, frozen=True, kw_only=True):
     """The place that Correct opens for the held item with this id, if its body is not at fault."""
     has_new_result: Callable[[PageRequest, str], Awaitable[bool]] | None = None
     """Whether another try of the held item with this id would send something new."""
-    message_actions: "Callable[[PageRequest, MessageDetails], RenderedSection] | None" = None
+    message_actions: "Callable[[PageRequest, MessageDetails], Awaitable[RenderedSection]] | None" = None
     """Forms on the page of this message."""
     message_causes: Callable[[PageRequest, str], Awaitable[RenderedSection]] | None = None
     """Shown below the outcomes of a message of this route: where to look if they are wrong."""

@@ -14,6 +14,7 @@ from urllib.parse import quote, urlencode
 lazy import jinja2
 lazy from jinja2.runtime import Context
 
+from esb import remedies
 from esb.admin.held.body_editing import readable_text
 from esb.errors import capitalize
 from esb.features.page import formats
@@ -84,6 +85,7 @@ def _environment() -> jinja2.Environment:
         auto_reload=False,
     )
     environment.globals.update(url=url, command=command, static_url=static_url, remember=lru_cache(None, typed=True))
+    environment.globals["bus_actions"] = remedies
     environment.filters.update(
         number=formats.format_number,
         percent=formats.format_percent,

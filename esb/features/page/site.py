@@ -99,6 +99,10 @@ ACTIONS: Final = (
     remedies.CONFIRM_COUNTERS,
     remedies.SET_COUNTER,
     remedies.RESET_SOURCE,
+    remedies.SEEK_SOURCE,
+    remedies.REPLAY_EVENTS,
+    remedies.FORGET_NODE,
+    remedies.TEST_CHANNEL,
     remedies.RECLAIM,
 )
 MENU: Final = (

@@ -8,6 +8,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from esb.admin.api.merge_rules import gaps_of
+from esb.admin.messages.message_view import MessageDetails
 from esb.admin.repair.commands import KEEPING_EDITS
 from esb.admin.request_parsing import parse_integer, parse_kind
 from esb.admin.request_types import Named
@@ -205,6 +206,11 @@ async def _has_new_result(page_request: PageRequest, name: str) -> bool:
     return found["ready"] > found.get("lacking_reply", 0) and "same" not in found["counts"]
 
 
+async def _offer_again(page_request: PageRequest, message: MessageDetails) -> RenderedSection:
+    repeatable = list_repeatable(message)
+    return page_request.render_section("replay/again_at_message.html", message=message, repeatable=repeatable)
+
+
 PAGE_PART: Final = PagePart(
     pages=(
         Page("POST", "/ui/messages/{id}/again", send_again),
@@ -220,7 +226,5 @@ PAGE_PART: Final = PagePart(
     route_facts=again_pages.link_from_route,
     has_new_result=_has_new_result,
     queue_notice=_show_running,
-    message_actions=lambda page_request, message: page_request.render_section(
-        "replay/again_at_message.html", message=message, repeatable=list_repeatable(message)
-    ),
+    message_actions=_offer_again,
 )

@@ -257,6 +257,7 @@ SOURCE = Component(
     check=check_options,
     zone_warnings=start_warnings,
     position=describe_position,
+    reset_keys=lambda options: {"start": "An offset, a time, earliest or latest."},
     lag=read_lag,
     answers=True,
     sample=Sample(

@@ -92,6 +92,18 @@ def position(options: SqlSource, checkpoint: bytes | None, reset: bytes | None) 
     return describe_position(with_plain_names(options), checkpoint, reset)
 
 
+def list_reset_keys(options: SqlSource) -> Mapping[str, str]:
+    """The values that a reset takes: that of the column `growing`, or the fate of an export's last file."""
+    if growing := with_plain_names(options).growing:
+        return {growing: "The rows from this value on are read."}
+    if options.export is not None and options.mark:
+        return {
+            "delivered": "The ID of the last file, if it has arrived. Its rows are marked.",
+            "undelivered": "The ID of the last file, if it has not arrived. Its rows are exported again.",
+        }
+    return {}
+
+
 def source_traits(options: SqlSource) -> list[Trait]:
     """The traits of a source. One that only listens is not reopened, because it would lose notifications."""
     if options.export is not None:
@@ -252,6 +264,7 @@ SOURCE: Final = Component(
     needs_with=driver_of,
     probe=probe,
     position=position,
+    reset_keys=list_reset_keys,
     traits=lambda options: [*source_traits(options), *_zone_traits(options), "null values"],
     # With `growing` a restart reads again all rows above the floor, such as rows with a time in the future.
     source_id_lifetime=lambda options: 6 * 3600.0 if options.growing is None else None,

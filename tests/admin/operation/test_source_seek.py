@@ -14,6 +14,7 @@ from support import log_source
 from support.command_bus import CommandBus
 from support.log_source import change_log, read_log
 from support.nodes import Node
+from support.page_client import confirm
 from support.servers.rabbit import Rabbit
 from support.waiting import block_until, until
 
@@ -94,6 +95,17 @@ async def test_messages_behind_the_new_offset_of_a_partition_are_accepted_again(
         await node.type(*RESUME)
         await until(lambda: read_log(log)["next"] == {"a": 5, "b": 5})
         assert (await node.accepted(), await stored_offsets(node)) == (13, {"a": 4, "b": 4})
+
+
+@pytest.mark.slow
+async def test_the_page_of_a_paused_route_sets_its_offset(tmp_path: Path, log: Path) -> None:
+    async with running(tmp_path, log) as node:
+        reset = partial(confirm, node.bus, "/ui/routes/orders", "Reset the source…", offset="2", partition="a")
+        shown, notice = await reset()
+        assert "The last stored offsets are 4 in a, 4 in b" in shown and "not paused" in notice
+        await node.ask("/pause", scope="route", name="orders", reason="rewind")
+        assert "continues at 2 in a" in (await reset())[1]
+        assert read_log(log)["next"] == {"a": 2, "b": 5}
 
 
 @pytest.mark.slow

@@ -1,9 +1,15 @@
 """Evidence shows no hidden value, and is erased with its message."""
 
+import io
+import zipfile
+
 import pytest
+from aiohttp.test_utils import TestClient, TestServer
 from support.as2_partner import ORDER, as2_partner, receipt, secured
 from support.waiting import until
 
+from esb.admin.api.http_api import AdminApi
+from esb.admin.monitoring.metrics import Metrics
 from esb.admin.request_parsing import BadRequest
 from esb.engine.store.evidence import Evidence, keep_evidence
 from esb.features.counters.acknowledgements import list_acknowledgements
@@ -20,6 +26,24 @@ async def test_evidence_needs_unmask_where_fields_are_hidden():
         with pytest.raises(BadRequest, match="--unmask"):
             await partner.evidence(uid)
         assert b"DE02" in (await partner.evidence(uid, unmask="a dispute"))[0][1]
+
+
+@pytest.mark.slow
+async def test_the_page_of_a_message_with_evidence_downloads_it_for_a_reason():
+    async with as2_partner(head='bus.hide = ["iban"]\n') as partner:
+        await partner.send(secured(b'{"iban": "DE02"}'))
+        [uid] = [row.uid for row in await partner.stored() if row.made == "source"]
+        plain = await partner.harness.send("from_bolt", "{}")
+        async with TestClient(TestServer(AdminApi(partner.harness.bus, Metrics()).build_application())) as client:
+            for message, is_offered in ((uid, True), (plain.id, False)):
+                page = await client.get(f"/ui/messages/{message}", raise_for_status=True)
+                assert ("Download the evidence" in await page.text()) == is_offered
+            address = f"/ui/messages/{uid}/evidence"
+            assert (await client.post(address, data={"reason": ""})).status == 400
+            response = await client.post(address, data={"reason": "a dispute"}, raise_for_status=True)
+            archive = zipfile.ZipFile(io.BytesIO(await response.read()))
+        pieces = await partner.evidence(uid, unmask="a dispute")
+        assert [archive.read(name) for name in archive.namelist()] == [content for _, content in pieces]
 
 
 async def test_an_erasure_finds_the_evidence_that_stands_alone_in_another_store():

@@ -81,8 +81,9 @@ async def test_a_notice_leads_to_its_messages_and_is_acknowledged_within_rights(
 @pytest.mark.slow
 async def test_each_decision_reaches_its_endpoint(bus: PageBus) -> None:
     refusals = {"notice": "there is no notice", "ack": "no such interchange", "source": "position"}
-    refusals["lookup"] = "there is no lookup"
-    for kind in {action.kind for action in ACTIONS} - {"resend", "reclaim"}:
+    refusals |= {"lookup": "there is no lookup", "reclaim": "without a broker", "channel": "no channel"}
+    refusals |= {"offset": "cannot be set to an offset", "events": "no subscription"}
+    for kind in {action.kind for action in ACTIONS} - {"resend", "node"}:
         name = "erp" if kind == "target-folder" else "orders"
         [form] = (await read(bus, f"/ui/problems/{kind}?name={name}&key=id")).forms
         typed = {**form.fields, "reason": "checked", "value": "7"}

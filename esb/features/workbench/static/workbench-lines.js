@@ -1,7 +1,7 @@
 // Writes the line of a field into the text of the maps: into the right section of the right map, at the place that the
 // field has in the result, and in place of its GAP. No DOM.
 
-import { formatKey, formatText, locateResult, Outline } from "./workbench-paths.js";
+import { formatKey, formatText, listTokens, locateResult, Outline } from "./workbench-paths.js";
 
 const GAP = /[ \t]*#\s*GAP (\S.*?)(?:: .*)?$(?:\n# if it is a code: .*)?/gm;
 const EACH = /\beach\s*=\s*(?:'[^'\n]*'|"(?:[^"\\\n]|\\.)*")/;
@@ -57,6 +57,35 @@ export function writeField(text, top, path, rule) {
   if (entry) text = splice(text, entry.start, entry.end, "");
   if (isLoop) return addLoop(text, path, found, rule);
   return addLine(text, path, found, rule, entry?.start);
+}
+
+// The text with an empty map, whose step is the last one of the route before it writes.
+export function withFirstMap(text, route, name) {
+  const own = new Outline(text).sections.filter((section) => section.kind === "route" && section.name === route);
+  const step = `map = "${name}"`, add = (at, added) => `${splice(text, at, at, added).trimEnd()}\n\n[map.${name}]\n`;
+  const tables = own.filter(({ above }) => above.join() === "do");
+  if (tables.length) {
+    const table = `[[route.${formatKey(route)}.do]]\n${step}`, write = tables.find(({ entries }) => entries.some(({ names }) => names[1] === "write"));
+    return write ? add(withComments(text, write.start), `${table}\n\n`) : add(tables.at(-1).end, `\n\n${table}`);
+  }
+  const entry = own[0].entries.find(({ names }) => names.join() === "do");
+  if (!entry) return add(own[0].end, `\ndo = [{ ${step} }]`);
+  const steps = listSteps(text.slice(entry.valueStart)), write = steps.find((one) => /[{,]\s*write\s*=/.test(one.code));
+  if (write) return add(entry.valueStart + write.start, `{ ${step} }, `);
+  return steps.length ? add(entry.valueStart + steps.at(-1).end, `, { ${step} }`) : add(entry.valueStart + 1, `{ ${step} }`);
+}
+
+// The tables in the list that begins this text. Their `code` has blanks in place of strings and comments.
+function listSteps(text) {
+  const code = listTokens(text).reduce((rest, { start, end }) => splice(rest, start, end, " ".repeat(end - start)), text), steps = [];
+  let depth = 0, start = 0;
+  for (const { 0: bracket, index } of code.matchAll(/[[\]{}]/g)) {
+    depth += "[{".includes(bracket) ? 1 : -1;
+    if (!depth) break;
+    if (bracket === "{" && depth === 2) start = index;
+    if (bracket === "}" && depth === 1) steps.push({ start, end: index + 1, code: code.slice(start, index) });
+  }
+  return steps;
 }
 
 // Gives a step or a field that uses a map this list.

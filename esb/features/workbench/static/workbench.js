@@ -3,7 +3,7 @@
 import { askDocument, openDialog } from "./workbench-dialogs.js";
 import { Editor, listCompletions, openCall } from "./workbench-editor.js";
 import { drawFault } from "./workbench-faults.js";
-import { placeOf, splitPlace } from "./workbench-lines.js";
+import { placeOf, splitPlace, withFirstMap } from "./workbench-lines.js";
 import { counted, CsvTable, element, Grid, RowList, showChips } from "./workbench-parts.js";
 import * as paths from "./workbench-paths.js";
 import { RemedyButtons } from "./workbench-remedies.js";
@@ -254,7 +254,7 @@ function insertField(row, event) {
   if (!string && !isList && !node.values) return fields.toggle(row);
   if (!string && !placeOfCursor().map) {
     const first = outline.sections.find((section) => section.kind === "map");
-    if (!first) return announce("attention", 'This route has no map. Write [map.NAME], and add the step { map = "NAME" } to the route.');
+    if (!first) return offerFirstMap(() => insertField(row, event));
     editor.select(first.end);
   }
   const path = paths.pathOf(node, placeOfCursor().variables), start = editor.cursor;
@@ -270,6 +270,20 @@ function insertField(row, event) {
   const key = paths.formatKey(name), at = typed ? typed.end : start;
   if (isList) addList(key, name, path, at);
   else addLine(`${key} = '${path}'`, { at, first: 0, last: key.length });
+}
+
+// `goOn` repeats what needed the map.
+function offerFirstMap(goOn) {
+  const route = outline.find("route", session.work.route) ?? outline.sections.find((section) => section.kind === "route");
+  if (!route) return announce("attention", "The text has no route, so there is no place for a map.");
+  const name = outline.freeMapName(route.name);
+  const add = () => {
+    editor.replace(0, editor.text.length, withFirstMap(editor.text, route.name, name));
+    announce("info", `The route now has the map ${name}.`);
+    goOn();
+  };
+  const text = `This route has no map. The button adds the map ${name} with this field, and its step. The targets then get only the fields of the map.`;
+  announce("attention", text, button("Add a map", guarded(add)));
 }
 
 function showSamples() {

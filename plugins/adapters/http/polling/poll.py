@@ -40,6 +40,11 @@ def _describe_position(options: HttpPoll, checkpoint: bytes | None, reset: bytes
     return describe_position(options, checkpoint, reset)
 
 
+def _list_reset_keys(options: HttpPoll) -> dict[str, str]:
+    keys = dict.fromkeys((*options.state, *options.start), "If it stays empty, it gets its first value again.")
+    return keys if options.period is None else keys | {"period": "The time at which the next period begins."}
+
+
 def _repeat_traits(options: HttpPoll) -> list[Trait]:
     """Returns the trait of a source whose polls bring the same items again, without recognising them."""
     if not options.has_position:
@@ -64,6 +69,7 @@ POLL: Final = Component(
     check=check_options,
     warnings=body_warnings,
     position=_describe_position,
+    reset_keys=_list_reset_keys,
     # With a `state` an API may give an item again at any time. Without one only an unfinished page comes again.
     source_id_lifetime=lambda options: None if options.state or options.has_overlap else 7 * 86400.0,
     rereads=lambda options: True,

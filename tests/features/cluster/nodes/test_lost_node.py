@@ -11,6 +11,7 @@ import pytest
 from support.encryption import encrypting
 from support.fault_proxy import Proxy
 from support.nodes import BEGIN, Node, controlled
+from support.page_client import confirm
 from support.servers.rabbit import Rabbit
 from support.waiting import until
 
@@ -112,9 +113,8 @@ async def test_forget_names_the_loss_and_every_node_keeps_it_until_the_node_is_b
 ) -> None:
     async with AsyncExitStack() as stack:
         one, two = await lose_node(stack, tmp_path, broker.url, HOLDING, "a", "b")
-        done = await one.type("nodes", "forget", "gone", "--yes")
-        assert (done.exit_code, done.stdout) == (0, "removed gone\n")
-        assert HELD in done.stderr
+        shown, notice = await confirm(one.bus, "/ui/system", "Forget the node…")
+        assert HELD in shown and HELD in notice and "gone" not in members(one)
         assert HELD in (await two.type("actions")).stdout
         await until(lambda: two.bus.store.query(read_losses))
         account = await two.type("account")
@@ -156,7 +156,7 @@ async def test_the_loss_of_a_node_without_a_mark_is_not_known(
     async with AsyncExitStack() as stack:
         (one,) = await lose_node(stack, tmp_path, broker.url, HOLDING, "a")
         done = await one.type("nodes", "forget", "gone")
-        assert done.exit_code == 0 and "held is not known" in done.stderr
+        assert (done.exit_code, done.stdout) == (0, "removed gone\n") and "held is not known" in done.stderr
         assert "! lost with node gone: not known\n" in (await one.type("account")).stdout
 
 

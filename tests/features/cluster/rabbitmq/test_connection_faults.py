@@ -8,6 +8,7 @@ from uuid import uuid4
 import pytest
 from support.fault_proxy import Proxy
 from support.nodes import PLAIN, Node, node
+from support.page_client import confirm
 from support.servers.rabbit import Rabbit
 from support.waiting import prolong_fault, until
 
@@ -209,6 +210,7 @@ async def test_reclaimed_deliveries_go_out_again_with_their_ids_r23(broker: Rabb
         await until(forwarded)
         await asyncio.to_thread(broker.purge_queue, f"{name}.target.erp")
         brokered.broker.consume(f"{name}.target.erp", brokered.consumers["erp"].on_frame, prefetch=2)
-        assert await brokered.sent_deliveries.reclaim(["erp"]) == 5
+        shown, notice = await confirm(one.bus, "/ui/targets/erp", "Reclaim…")
+        assert "5 deliveries to erp would be sent again" in shown and "5 deliveries are due again" in notice
         await all_done(one, sent)
         assert {f"{uid}.erp" for uid in sent} <= arrived(one)
