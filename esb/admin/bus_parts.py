@@ -1,7 +1,7 @@
 """The parts, jobs and tasks that the admin API adds to a bus."""
 
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 
 from esb.admin.access.refusal_journal import open_refusal_journal
@@ -16,10 +16,12 @@ from esb.admin.held.outdated_watch import watch_held
 from esb.admin.monitoring.backlog_trend import BacklogTrend
 from esb.admin.monitoring.concurrency_limits import ConcurrencyLimits
 from esb.admin.monitoring.lag_meter import SourceLags
+from esb.admin.monitoring.outage_starts import OutageStarts, read_saved_starts
 from esb.admin.monitoring.scheduled_probes import ProbeResults, run_probes
 from esb.admin.monitoring.system_view import DiskSampler
 from esb.admin.repair.overtaken_retries import OvertakenRetries
 from esb.engine.bus import Bus
+from esb.errors import StoreError
 
 
 @asynccontextmanager
@@ -40,6 +42,8 @@ async def open_parts(bus: Bus) -> AsyncIterator[None]:
     limits = bus.parts.add(ConcurrencyLimits(bus))
     bus.maintenance.add("the load of targets", limits.sample)
     bus.maintenance.add("the lag of sources", lags.ask_due)
+    outages = bus.parts.add(OutageStarts(bus, await store.query(read_saved_starts)))
+    bus.maintenance.add("the starts of outages", outages.save)
     bus.delivery_doubts.find_stored = OlderFileDoubts(bus).find
     if workers.own_folder is not None:
         bus.delivery_doubts.find_overtaken = OvertakenRetries(bus).find
@@ -56,3 +60,5 @@ async def open_parts(bus: Bus) -> AsyncIterator[None]:
     async with open_refusal_journal(store, clock) as journal:
         bus.services.gate.journal_refusal = journal.add_caller
         yield
+    with suppress(StoreError):  # the next run then counts a new outage from its own first failure
+        await outages.save()

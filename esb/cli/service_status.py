@@ -5,7 +5,7 @@ import logging
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from esb.admin.monitoring.incidents import with_all_problems
+from esb.admin.monitoring.shown_problems import with_all_problems
 from esb.cli.service_manager import ServiceManager
 from esb.errors import counted, join_first
 lazy from esb.admin.monitoring.bus_status import BusStatus

@@ -87,7 +87,7 @@ def test_a_plan_is_applied_and_rolled_back_and_a_restart_keeps_the_rollback(tmp_
         output = shop.call("rollback", "--why", "it was not")
         assert output.exit_code == 0, output.output
         assert "on disk" in output.output
-        assert 'esb status says "degraded"' in output.stderr
+        assert "esb status reminds you" in output.stderr
         assert shop.json("status")["hash"] == first
         assert [item["component"] for item in shop.json("status")["problems"]] == ["table"]
         shop.order()

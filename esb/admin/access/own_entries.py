@@ -107,13 +107,23 @@ async def in_status(limit: Limit, request: Fields, response: Fields) -> Fields:
     return {
         **_only(response, *_STATUS_FIELDS),
         **{name: [] for name in ("probes", "connections", "pools", "compared", "drafts")},
-        **{name: of_routes(limit, response[name]) for name in ("routes", "held")},
+        "routes": [
+            {**item, "next_routes": [name for name in item.get("next_routes", ()) if name in limit.routes]}
+            for item in of_routes(limit, response["routes"])
+        ],
+        "held": of_routes(limit, response["held"]),
+        "failing": _of_components(limit, response.get("failing", []), "name"),
         **{name: of_routes(limit, response[name], "route") for name in ("rounds", "subscriptions", "lags")},
         "targets": _of_targets(limit, response["targets"]),
         **{name: _of_components(limit, response[name], "component") for name in ("problems", "information")},
         "alerts": [{**item, "also": []} for item in response["alerts"] if shows_incident(limit, item)],
         "named_connections": [
-            {**item, "routes": routes, "parts": [part for part in item["parts"] if _shows_component(limit, part)]}
+            {
+                **item,
+                "routes": routes,
+                "parts": [part for part in item["parts"] if _shows_component(limit, part)],
+                "off_parts": [part for part in item.get("off_parts", ()) if _shows_component(limit, part)],
+            }
             for item in response["named_connections"]
             if (routes := [name for name in item["routes"] if name in limit.routes])
         ],

@@ -60,9 +60,9 @@ from esb.admin.changes.disk_check import DiskCheck
 from esb.admin.control_bus import create_control_bus
 from esb.admin.endpoints import Endpoint, list_endpoints
 from esb.admin.endpoints.openapi import openapi_document
-from esb.admin.monitoring.incidents import with_all_problems
 from esb.admin.monitoring.journal import parse_record
 from esb.admin.monitoring.metrics import Metrics
+from esb.admin.monitoring.part_states import complete_status
 from esb.admin.monitoring.status import read_status
 from esb.admin.monitoring.status_part import esb_status
 from esb.admin.request_parsing import BadRequest
@@ -229,7 +229,7 @@ class AdminApi:
             if endpoint.path == "/ready" and status == 200 and response["state"] != "ready":
                 status = 503
             if endpoint.path == "/status" and status == 200 and SCOPE_HEADER not in request.headers:
-                response = with_all_problems(to_plain(response))
+                response = complete_status(to_plain(response))
             return json_response(status, response)
 
         return handle

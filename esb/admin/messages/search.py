@@ -28,6 +28,7 @@ from esb.admin.messages.search_terms import (
     shows_key_start,
     without_key_name,
 )
+from esb.admin.monitoring.message_states import read_overall_state
 from esb.admin.request_parsing import (
     WITHHELD,
     BadRequest,
@@ -137,6 +138,8 @@ class Match(MessageJson):
     file: str
     position: str
     exact: bool
+    overall: NotRequired[str]
+    """The worst state of the message, its deliveries, and all messages that were made of it."""
     match: Excerpt | None
 
 
@@ -338,6 +341,7 @@ async def _describe(
         "file": redactor.redact_file_name(name),
         "position": _format_position(row),
         "exact": search.is_by_name,
+        "overall": await read_overall_state(control, row),
         "match": None,
     }
     if not row.reason:

@@ -7,10 +7,12 @@ from esb.admin.api.name_fields import PartName, RouteName, SubjectName, TargetNa
 from esb.admin.api.payload_fields import Reason
 from esb.admin.messages.backlog import OpenGroups
 from esb.admin.monitoring.connections import ConnectionStatus, PoolStatus
+from esb.admin.monitoring.outage_starts import FailingPart
 from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
 from esb.admin.monitoring.source_lag import SourceLag, merge_lags
 from esb.admin.monitoring.subscription_lag import SubscriptionLag
 from esb.admin.serializers import InformationJson, ProblemJson
+from esb.remedies import Remedies
 
 
 class CanaryFigures(TypedDict):
@@ -108,6 +110,17 @@ class ShownProblem(TypedDict):
     line: Identity[str]
 
 
+class StateJson(TypedDict):
+    """The state of a route, a target or a connection, and what a person can do about it."""
+
+    component: Identity[str]
+    state: str
+    word: str
+    since: str | None
+    owner: str
+    remedies: Remedies
+
+
 class BusStatus(TypedDict):
     """The status of a bus, as `esb status --json` prints it."""
 
@@ -120,6 +133,8 @@ class BusStatus(TypedDict):
     environment: str
     problems: list[ProblemJson]
     all_problems: NotRequired[list[ShownProblem]]
+    states: NotRequired[list[StateJson]]
+    failing: NotRequired[list[FailingPart]]
     information: list[InformationJson]
     alerts: list[IncidentJson]
     drafts: list[WaitingDraft]

@@ -1,9 +1,9 @@
 """The `[connection.*]` sections and the pools in the status."""
 
 import asyncio
-from typing import NotRequired, TypedDict
+from typing import Annotated, Final, NotRequired, TypedDict
 
-from esb.admin.api.merge_rules import Identity, Latest
+from esb.admin.api.merge_rules import Earliest, Identity, Latest
 from esb.admin.api.name_fields import PartName
 from esb.admin.control_bus import ControlBus
 from esb.admin.plain_values import format_time
@@ -12,7 +12,10 @@ from esb.config.specs.components import ComponentSpec
 from esb.config.tools.affected_routes import used_places
 from esb.engine.bus import Bus
 from esb.engine.ingress.source_runner import sources_of
-from esb.engine.store.pause_table import read_pauses
+from esb.engine.store.pause_table import read_pause_starts, read_pauses
+
+IDLE_AFTER_S: Final = 300.0
+"""An older success says nothing about the system now."""
 
 
 class ConnectionStatus(TypedDict):
@@ -25,6 +28,8 @@ class ConnectionStatus(TypedDict):
     kind: str
     about: str
     parts: list[PartName]
+    off_parts: NotRequired[list[PartName]]
+    """The routes and targets that would use it, but are off."""
     routes: list[str]
     notifies: NotRequired[bool]
     """A `[notify.NAME]` uses it."""
@@ -33,8 +38,11 @@ class ConnectionStatus(TypedDict):
     is_only_row: NotRequired[bool]
     """It is a row whose template makes no connection. It has no `parts`, and cannot be paused or probed."""
     paused: NotRequired[str]
+    paused_since: NotRequired[Earliest[str | None]]
     paused_until: NotRequired[Latest[str | None]]
     last_success: NotRequired[Latest[str | None]]
+    is_in_use: NotRequired[Annotated[bool, any]]
+    """It has had a success within the last minutes, or a call is running."""
 
 
 class PoolStatus(TypedDict):
@@ -73,15 +81,22 @@ async def read_connection_states(control: ControlBus) -> list[ConnectionStatus]:
     if not connections:
         return []
     pauses = {item.name: item for item in await control.query(read_pauses) if item.scope == "connection"}
+    pause_starts = await control.query(read_pause_starts, "connection")
     successes = _list_successes(control)
+    recent = format_time(control.current_time - IDLE_AFTER_S)
+    in_use = {part for part, at in successes if at > recent}
+    in_use |= {part for pool in list_pools(control.bus) if pool["in_use"] for part in pool["uses"]}
     for item in connections:
         parts = parts_of_row(item["name"]) if item.get("is_only_row") else set(item["parts"])
         item["last_success"] = max((at for part, at in successes if part in parts), default=None)
+        item["is_in_use"] = not in_use.isdisjoint(parts)
         item["paused"] = ""
+        item["paused_since"] = None
         item["paused_until"] = None
         pause = pauses.get(item["name"])
         if pause is not None and (pause.until is None or pause.until > control.current_time):
             item["paused"] = pause.reason
+            item["paused_since"] = format_time(pause_starts[pause.name]) if pause.name in pause_starts else None
             item["paused_until"] = None if pause.until is None else format_time(pause.until)
     return connections
 
@@ -131,6 +146,8 @@ def list_adapters(config: Config) -> dict[str, ComponentSpec]:
 def _describe_connections(config: Config) -> list[ConnectionStatus]:
     parts = {spec.place: name for name, spec in list_adapters(config).items()}
     parts |= {("lookup", name): f"lookup.{name}" for name in config.raw_values.get("lookup", ())}
+    off_parts = {spec.place: f"target.{name}" for name, spec in config.targets.items() if spec.off is not None}
+    off_parts |= {spec.place: name for name, route, spec in sources_of(config) if route.off}
     written = config.written
     used = {
         config.names.stored("route", name): {("route", name), *used_places(written, route)}
@@ -142,6 +159,7 @@ def _describe_connections(config: Config) -> list[ConnectionStatus]:
             "kind": spec.adapter,
             "about": spec.about,
             "parts": [part for place, part in parts.items() if place in spec.uses],
+            "off_parts": [part for place, part in off_parts.items() if place in spec.uses],
             "routes": [route for route, places in used.items() if any(use[:2] in places for use in spec.uses)],
             "notifies": any(use[0] == "notify" for use in spec.uses),
             "is_row": name in config.rows,

@@ -222,6 +222,8 @@ async def _disk_config_problems(control: ControlBus) -> list[ProblemJson]:
         for name, text in reasons.items()
         if text
     ]
+    if reason and await asyncio.to_thread(rejection_reason, control.config.file):  # a person has set the files aside
+        problems[0]["title"] = "The files on disk are not in use"
     if control.bus is not None and not reason:
         files = await describe_unapplied(control.bus)
         if files:

@@ -2,7 +2,7 @@
 the page and the alerts all read `find_incidents`. Pure functions."""
 
 import re
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final, Literal, cast
 
 from msgspec import Struct
@@ -25,8 +25,8 @@ from esb.remedies import (
     first_command,
     with_commands,
 )
-lazy from esb.admin.messages.waiting_reasons import HaltJson
-lazy from esb.admin.monitoring.bus_status import BusStatus, HeldCounts, ShownProblem
+lazy from esb.admin.messages.waiting_reasons import HaltJson, switch_on
+lazy from esb.admin.monitoring.bus_status import BusStatus, HeldCounts
 lazy from esb.admin.monitoring.connections import ConnectionStatus
 lazy from esb.admin.monitoring.part_status import TargetStatus
 lazy from esb.admin.serializers import ProblemJson
@@ -83,7 +83,8 @@ def find_incidents(status: BusStatus) -> list[Incident]:
     """All incidents of a status, also the pauses. One cause may have several."""
     of_parts = list(_mark_further_failures(_of_targets_and_routes(status)))
     reported = [replace(item, is_repeat=_is_repeated(item, of_parts)) for item in _of_problems(status)]
-    found = [*_of_bus(status), *_of_group(status), *reported, *of_parts]
+    starts = {item["name"]: item["first"] for item in status.get("failing", ())}
+    found = [_with_start(item, starts) for item in (*list_bus_incidents(status), *reported, *of_parts)]
     shown = {(item.component, item.severity) for item in found if not item.is_repeat}
     for connection in status.get("named_connections", ()):
         if connection.get("paused"):
@@ -95,6 +96,13 @@ def find_incidents(status: BusStatus) -> list[Incident]:
     return [*found, *_of_alerts(status, shown)]
 
 
+def _with_start(incident: Incident, starts: Mapping[str, str]) -> Incident:
+    """Dates an incident back to the first failure of its component. Pauses and held items have their own times."""
+    if incident.severity == "paused" or incident.held or incident.component not in starts:
+        return incident
+    return replace(incident, since=min(filter(None, [incident.since, starts[incident.component]])))
+
+
 def _with_connection_pause(connection: ConnectionStatus, found: Sequence[Incident]) -> list[Incident]:
     """Adds an incident for a paused connection, and marks the pauses of its targets and routes as repeats."""
     name = connection["name"]
@@ -104,6 +112,7 @@ def _with_connection_pause(connection: ConnectionStatus, found: Sequence[Inciden
         f"Connection {name} is paused",
         connection["paused"],
         [RESUME.of(scope="connection", name=name)],
+        since=connection.get("paused_since"),
         parts=tuple(connection["parts"]),
     )
     covered = [item for item in found if item.severity == "paused" and item.component in pause.parts]
@@ -115,43 +124,9 @@ def find_problems(status: BusStatus) -> list[Incident]:
     return [item for item in find_incidents(status) if item.severity != "paused"]
 
 
-def problems_by_line(status: BusStatus) -> dict[str, Incident]:
-    """The problems that have a line in `esb status`. An alert shares the line of its cause, whose figures are newer."""
-    problems = {item.line: item for item in find_problems(status) if item.line}
-    causes = {item.line: item for item in find_problems({**status, "alerts": []}) if item.line}
-    lines = {line: line for line in problems}
-    for alert in [item for line, item in problems.items() if line not in causes]:
-        same = (line for line, item in causes.items() if line in lines and _is_cause_of(alert, item))
-        if cause := next(same, None):
-            lines[alert.line] = alert.line.replace(alert.title, lines.pop(cause))
-    return {shown: problems[line] for line, shown in lines.items()}
-
-
-def _is_cause_of(alert: Incident, problem: Incident) -> bool:
-    if problem.component.startswith("certificate."):
-        return alert.component == problem.component
-    return alert.title.startswith(problem.title.partition(":")[0])
-
-
-def with_all_problems(status: BusStatus) -> BusStatus:
-    """Adds the problems of `esb status`, which follow only from the merged status of all workers and nodes."""
-    of_whole = [item for item in (*_of_bus(status), *_of_group(status)) if item.severity != "paused"]
-    shown = {item.title: item for item in of_whole if not item.line} | problems_by_line(status)
-    problems: list[ShownProblem] = [
-        {
-            "component": item.component,
-            "severity": item.severity,
-            "title": item.title,
-            "reason": item.reason,
-            "code": item.code,
-            "command": item.command,
-            "since": item.since,
-            "parts": list(item.parts),
-            "line": line,
-        }
-        for line, item in shown.items()
-    ]
-    return {**status, "all_problems": problems}
+def list_bus_incidents(status: BusStatus) -> list[Incident]:
+    """The incidents of the whole bus and of its cluster."""
+    return [*_of_bus(status), *_of_group(status)]
 
 
 def list_incidents(status: BusStatus) -> list[Incident]:
@@ -171,11 +146,6 @@ def restore_reasons(status: BusStatus) -> set[str]:
     reasons = {item["reason"] for item in status["problems"] if item["component"] == "restore"}
     reasons |= {item["paused"] for item in status["targets"] if halt_kind(item) == "restore"}
     return {reason.removesuffix(_UNTIL_RESUMED) for reason in reasons}
-
-
-def is_paused_on_purpose(target: TargetStatus) -> bool:
-    """Whether a person, the configuration or a window has paused the target."""
-    return halt_kind(target) in _INTENDED_HALTS
 
 
 def _is_paused_by_bus(target: TargetStatus) -> bool:
@@ -438,18 +408,20 @@ def _of_group(status: BusStatus) -> Iterator[Incident]:
 
 
 def _of_targets_and_routes(status: BusStatus) -> list[Incident]:
-    of_targets = [item for target in status["targets"] for item in _of_target(target, status["problems"])]
+    of_targets = [item for target in status["targets"] for item in list_target_incidents(target, status["problems"])]
     return [*of_targets, *_of_routes(status)]
 
 
-def _of_target(target: TargetStatus, problems: Sequence[ProblemJson]) -> Iterator[Incident]:
+def list_target_incidents(target: TargetStatus, problems: Sequence[ProblemJson] = ()) -> Iterator[Incident]:
+    """The incidents of a target's halt, failures and held items. A halt that `problems` report gets no line."""
     name = target["name"]
     halt = target.get("halt")
     component = f"target.{name}"
     code = target.get("code", "")
     if halt is not None and halt["kind"] in _INTENDED_HALTS:
         reason = halt["why"].removeprefix("paused: ").removeprefix("paused ")  # the title says that
-        yield Incident("paused", component, f"Target {name} is paused", reason, halt["remedies"], halt["since"])
+        title = f"Target {name} is {'off' if halt['kind'] == 'off' else 'paused'}"
+        yield Incident("paused", component, title, reason, halt["remedies"], halt["since"])
     elif halt is not None and halt["kind"] != "stopped":
         title = f"Target {name} gets nothing"
         line = _halt_line(target, halt, problems)
@@ -509,6 +481,9 @@ def _of_routes(status: BusStatus) -> Iterator[Incident]:
         elif route.get("paused_by_bus"):
             line = "" if component in reported else f"{component} is down: paused: {route['paused']}"
             title = f"Route {name} was paused by esb"
-            yield Incident("failing", component, title, route["paused"], resume, line=line)
+            yield Incident("failing", component, title, route["paused"], resume, route.get("paused_since"), line)
+        elif route.get("off"):
+            yield Incident("paused", component, f"Route {name} is off", route["paused"], [switch_on("route", name)])
         elif route.get("paused"):
-            yield Incident("paused", component, f"Route {name} is paused", route["paused"], resume)
+            title = f"Route {name} is paused"
+            yield Incident("paused", component, title, route["paused"], resume, route.get("paused_since"))

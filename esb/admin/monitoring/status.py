@@ -13,6 +13,7 @@ from esb.admin.endpoints.declarations import get
 from esb.admin.monitoring.bus_status import BusStatus, Connections, HeldCounts, ProbeStatus
 from esb.admin.monitoring.connections import list_pools, read_connection_states
 from esb.admin.monitoring.health import list_information, list_problems, name_members
+from esb.admin.monitoring.outage_starts import list_failing
 from esb.admin.monitoring.part_status import TargetStatus, list_routes, list_targets, read_stored_figures
 from esb.admin.monitoring.past_outages import without_past_outages
 from esb.admin.monitoring.scheduled_probes import ProbeResults
@@ -112,6 +113,7 @@ async def read_status(control: ControlBus, request: NoParameters) -> BusStatus:
         "hash": control.config.hash,
         "environment": control.config.environment,
         "problems": await list_problems(control),
+        "failing": await list_failing(control),
         "information": await list_information(control),
         "alerts": [],
         "drafts": [],

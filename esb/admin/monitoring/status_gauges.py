@@ -10,6 +10,7 @@ from prometheus_client.core import GaugeMetricFamily, Metric
 
 from esb.admin.monitoring.bus_status import BusStatus
 from esb.admin.monitoring.incidents import find_problems
+from esb.admin.monitoring.part_states import find_states
 from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
 from esb.admin.monitoring.source_lag import SourceLag
 from esb.redaction import printable
@@ -96,6 +97,8 @@ def _of_bus(status: BusStatus) -> Iterator[Metric]:
     ):
         yield gauge(name, about, [], [((), value)])
     yield problem_gauge(item.component for item in find_problems(status))
+    states = [((printable(component), state.name), 1) for component, state in find_states(status).items()]
+    yield gauge("esb_state", "1 for the state of a route, target or connection", ["component", "state"], states)
     subscriptions = status.get("subscriptions", ())
     connections = status.get("connections", ())
     yield _by_name("esb_subscription_lag", "Unread events of a subscription", "subscription", subscriptions, "lag")

@@ -12,10 +12,11 @@ from typing import Annotated, Any, Final, NotRequired, TypedDict, cast
 from msgspec.structs import replace
 
 from esb.admin.api.merge_rules import Earliest, Identity
-from esb.admin.api.name_fields import NameMark, PartName, RouteName, TargetName
+from esb.admin.api.name_fields import NameMark, RouteName, TargetName
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import scopes
 from esb.admin.endpoints.declarations import get
+from esb.admin.monitoring.outage_starts import FailingPart, list_failing
 from esb.admin.monitoring.traffic_meter import TrafficMeter
 from esb.admin.request_types import NoParameters
 from esb.admin.serializers import format_time
@@ -76,13 +77,6 @@ class LinkRates(JoinedRates):
     name: Identity[Annotated[str, NameMark(_show_link)]]
 
 
-class FailingPart(TypedDict):
-    """A component that fails, with the time of its first failure."""
-
-    name: Identity[PartName]
-    first: Earliest[str]
-
-
 class Traffic(TypedDict):
     routes: list[NamedRates]
     targets: list[TargetRates]
@@ -141,7 +135,7 @@ async def read_traffic(control: ControlBus, request: NoParameters) -> Traffic:
         "targets": _list_rates(targets),
         "links": _list_rates(links),
         "minutes": {} if bus is None else bus.parts[TrafficMeter].series(""),
-        "failing": [] if bus is None else _list_failing(bus),
+        "failing": await list_failing(control),
     }
 
 
@@ -169,14 +163,6 @@ def _add_rates(meter: TrafficMeter, config: Config, routes: Figures, targets: Fi
         for figures in (routes[route], targets[target], links[f"{route} {target}"]):
             figures["attempts"] += count
             figures["failures"] += count if event == "failed" else 0
-
-
-def _list_failing(bus: Bus) -> list[FailingPart]:
-    """The time since which each failing component has failed."""
-    since = {name: item.since for name, item in bus.services.healths.items() if item.state != "up"}
-    for target, at in bus.parts[TrafficMeter].failing_since.items():
-        since[f"target.{target}"] = min(at, since.get(f"target.{target}", at))
-    return [{"name": name, "first": format_time(at)} for name, at in since.items()]
 
 
 @get("/graph", has_written_names=True, ask="one", scope=scopes.SEE_GRAPH)

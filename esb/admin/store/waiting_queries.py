@@ -122,6 +122,11 @@ def count_parked_messages(db: sqlite3.Connection) -> dict[str, int]:
     return dict(db.execute(_PARKED_MESSAGES))
 
 
+def list_held_links(db: sqlite3.Connection) -> list[tuple[str, str]]:
+    """The pairs of a route and a target that have held deliveries which need a person."""
+    return db.execute("SELECT DISTINCT route, target FROM held_group WHERE target <> '' AND NOT is_outdated").fetchall()
+
+
 def count_due(db: sqlite3.Connection, target: str, now: float) -> tuple[int, int]:
     """Counts the waiting deliveries of a target that are due at this time, and those that are not."""
     query = f"""SELECT coalesce(sum(rows), 0), coalesce(sum(rows) FILTER (WHERE due <= ?2), 0)

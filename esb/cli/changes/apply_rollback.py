@@ -242,7 +242,7 @@ def _finish_change(file: Path | None, response: Applied, update: bool | None, wh
     """Prints the consequences of a change, and offers to update the deliveries that wait."""
     if response["disk"]:
         print_line(f"! {response['disk']}", err=True)
-        print_line('! until then esb status says "degraded". Messages are processed as usual', err=True)
+        print_line("! until then esb status reminds you. Messages are processed as usual", err=True)
     print_lines(response["leftovers"], prefix="! ", err=True)
     for item in response["back"]:
         homeless = counted(item["homeless"], "delivery is", "deliveries are")

@@ -14,7 +14,8 @@ from typing import Any, Final
 import click
 
 from esb.admin.monitoring.backlog_forecast import PaceJson, forecast_end
-from esb.admin.monitoring.incidents import restore_reasons, with_all_problems
+from esb.admin.monitoring.incidents import restore_reasons
+from esb.admin.monitoring.part_states import complete_status, find_states
 from esb.cli.bus_config import describe_wrong_environment, find_bus
 from esb.cli.cli_part import esb_cli
 from esb.cli.client import call_api
@@ -63,7 +64,7 @@ def status(file: Path | None, as_json: bool, is_unfolded: bool, html: bool, runn
     if html:
         print_text(_render_html(file, response))
     else:
-        print_response(with_all_problems(response), as_json, partial(_print_status, is_unfolded=is_unfolded))
+        print_response(complete_status(response), as_json, partial(_print_status, is_unfolded=is_unfolded))
         if not response["running"]:
             print_line("the bus is stopped. These figures are from its store", err=True)
         elif other := describe_wrong_environment(response):
@@ -93,6 +94,7 @@ def _print_status(response: BusStatus, is_unfolded: bool) -> None:
         *format_contacts(list_troubled_routes(response)),
         *(f"{draft['title']}: {draft['command']}" for draft in response.get("drafts", ())),
         *_list_paused_connections(response),
+        *(_list_states(response) if is_unfolded else ()),
         *list_information(response, is_unfolded),
     ]
     lines = [head, *problems, *remarks]
@@ -134,6 +136,15 @@ def _list_paused_connections(response: BusStatus) -> list[str]:
             end = item["paused_until"] or f"esb resume connection {item['name']}"
             lines.append(f"connection {item['name']} is paused until {end}: {item['paused']}")
     return lines
+
+
+def _list_states(response: BusStatus) -> Iterator[str]:
+    """A line for each route, target and connection that is in trouble, paused or off."""
+    for component, state in find_states(response).items():
+        if state.cause is not None:
+            since = f" since {state.since}" if state.since else ""
+            owner = f", owner {state.owner}" if state.owner else ""
+            yield f"{component.replace('.', ' ', 1)}: {state.word}{since}{owner}"
 
 
 def _without_idle_parts(response: BusStatus) -> BusStatus:

@@ -2,7 +2,10 @@
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from esb.admin.monitoring.incidents import STATE_OF_QUEUE, UNSHOWN_PROBLEMS, find_problems, problems_by_line
+from esb.admin.monitoring.incidents import STATE_OF_QUEUE, UNSHOWN_PROBLEMS, find_problems
+from esb.admin.monitoring.part_states import list_affected_routes
+from esb.admin.monitoring.route_links import RouteLinks
+from esb.admin.monitoring.shown_problems import problems_by_line
 from esb.errors import counted
 from esb.remedies import SHOW_HELD, first_command, with_commands
 lazy from esb.admin.monitoring.bus_status import BusStatus
@@ -52,11 +55,10 @@ def needs_attention(response: BusStatus) -> bool:
 
 
 def list_troubled_routes(response: BusStatus) -> list[RouteStatus]:
-    """The routes that have a problem, or send to a target that has one."""
-    components = {tuple(item.component.split(".")[:2]) for item in find_problems(response)}
-    targets = {parts[-1] for parts in components if parts[0] == "target"}
-    names = {parts[1] for parts in components if len(parts) == 2 and parts[0] != "target"}
-    return [item for item in response["routes"] if item["name"] in names or targets & set(item.get("to", ()))]
+    """The routes that have a problem, or whose messages reach a target that has one."""
+    links = RouteLinks(response["routes"])
+    names = {route["name"] for item in find_problems(response) for route in list_affected_routes(item, links)}
+    return [item for item in response["routes"] if item["name"] in names]
 
 
 def format_contacts(routes: Iterable[Mapping[str, object]]) -> Iterator[str]:

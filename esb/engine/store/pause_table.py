@@ -75,6 +75,12 @@ def read_pause_time(db: sqlite3.Connection, pause: StoredPause) -> float | None:
     return None
 
 
+def read_pause_starts(db: sqlite3.Connection, scope: str) -> dict[str, float]:
+    """The time at which each pause of this scope was set, by name, as far as the journal has it."""
+    times = {pause.name: read_pause_time(db, pause) for pause in read_pauses(db) if pause.scope == scope}
+    return {name: at for name, at in times.items() if at is not None}
+
+
 def _read_actions(db: sqlite3.Connection, scope: str) -> Iterator[tuple[float, str, str]]:
     """The time, "pause" or "resume", and the name of each such action, the newest first."""
     query = "SELECT at, what, object FROM action WHERE what IN ('pause', 'resume') ORDER BY rowid DESC"

@@ -15,12 +15,13 @@ from esb.admin.monitoring.incidents import (
     Incident,
     count_needing_person,
     halt_kind,
-    is_paused_on_purpose,
     list_held_incidents,
     list_incidents,
     route_of,
 )
+from esb.admin.monitoring.part_states import find_delivery_state
 from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
+from esb.admin.monitoring.route_links import RouteLinks
 from esb.config.head import bus_time_zone
 from esb.config.model import Config
 from esb.config.policies.alerts import Alert, AlertSpec
@@ -92,6 +93,7 @@ def check_conditions(seen: Observation) -> tuple[list[AlertFinding], set[Finding
         for name in route.get("to", ())
         for target in (name, *members.get(name, ()))
     ]
+    graph = RouteLinks(seen.status["routes"])
     findings: dict[FindingKey, AlertFinding] = {}
     undecided: set[FindingKey] = set()
     for alert in seen.config.alerts.values():
@@ -103,6 +105,9 @@ def check_conditions(seen: Observation) -> tuple[list[AlertFinding], set[Finding
             elif key in findings:
                 findings[key] = replace(findings[key], causes=findings[key].causes | item.causes)
             else:
+                routes = _affected_routes(item.subject, alert.spec, seen.config, senders)
+                earlier = graph.list_feeding(routes) if item.kind in _OF_OUTAGE and _target_of(item.subject) else []
+                routes += tuple(route["name"] for route in earlier if alert.spec.covers_route(route["name"]))
                 findings[key] = AlertFinding(
                     alert=alert.name,
                     subject=printable(item.subject),
@@ -112,7 +117,7 @@ def check_conditions(seen: Observation) -> tuple[list[AlertFinding], set[Finding
                     page=item.page,
                     approvers=tuple(item.approvers),
                     causes=item.causes,
-                    routes=tuple(item.routes) or _affected_routes(item.subject, alert.spec, seen.config, senders),
+                    routes=tuple(item.routes or dict.fromkeys(routes)),
                 )
     outages = {_subject_of_failure(part): item for item in _list_incidents(seen.status) for part in item.parts}
     for key, finding in list(findings.items()):
@@ -152,9 +157,8 @@ def _list_undecided_connections(seen: Observation) -> Iterator[FindingKey]:
 
     Neither a missing member nor a pause of it, or of a target that has failed, shows that a connection works.
     """
-    paused = {
-        f"target.{one['name']}" for one in seen.status["targets"] if is_paused_on_purpose(one) and one["retrying"]
-    }
+    retried = (one for one in seen.status["targets"] if one["retrying"])
+    paused = {f"target.{one['name']}" for one in retried if find_delivery_state(one).is_intended}
     for item in seen.status.get("named_connections", ()):
         if seen.is_partial or item.get("paused") or paused.intersection(item["parts"]):
             yield from ((alert, f"connection.{item['name']}", "down") for alert in seen.config.alerts)
@@ -227,22 +231,19 @@ def _check_down(spec: AlertSpec, target: TargetStatus, seen: Observation) -> Ite
     deliveries that fail.
     """
     name = target["name"]
-    halt = target.get("halt")
+    state = find_delivery_state(target)
     subject = f"target.{name}"
     page = f"/ui/targets/{name}"
-    if not spec.down or halt_kind(target) == "off":
+    if not spec.down or state.name == "off":
         return
-    if is_paused_on_purpose(target):
+    if state.name == "paused":
         yield Undecided(subject, "down")
     elif halt_kind(target) == "broker":
         yield Undecided(subject, "down")
         yield Symptom("broker", "down", "The broker is not available", "esb nodes", "/ui/system")
-    elif halt is not None:
-        title = f"Target {name} gets nothing{_name_error(halt['why'])}"
-        yield Symptom(subject, "down", title, halt["type"] or f"esb waiting --target {name}", page)
-    elif target.get("failing"):
-        title = f"Target {name} fails{_name_error(target['failing'])}"
-        yield Symptom(subject, "down", title, f"esb waiting --target {name}", page)
+    elif state.name == "failing" and state.cause is not None:
+        title = state.cause.title + _name_error(state.cause.reason)
+        yield Symptom(subject, "down", title, state.cause.command or f"esb waiting --target {name}", page)
     elif seen.is_partial and not seen.trends.attempts(name, spec.resolve_after + spec.every, seen.now).delivered:
         yield Undecided(subject, "down")
 

@@ -9,7 +9,7 @@ from prometheus_client import Metric
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.bus_status import BusStatus
-from esb.admin.monitoring.incidents import is_paused_on_purpose
+from esb.admin.monitoring.part_states import find_delivery_state
 from esb.admin.monitoring.part_status import RouteStatus
 from esb.admin.monitoring.status_gauges import gauge
 from esb.admin.store.dead_letter_queries import count_held_deliveries, count_outdated
@@ -61,16 +61,13 @@ def alarm_gauges(status: BusStatus, details: Details) -> Iterator[Metric]:
 
 def _of_targets(status: BusStatus, details: Details) -> Iterator[Metric]:
     targets = status["targets"]
-    down = (
-        ((item["name"],), bool(item.get("failing") or item.get("halt")) and not is_paused_on_purpose(item))
-        for item in targets
-    )
+    states = {item["name"]: find_delivery_state(item) for item in targets}
+    down = (((name,), state.name == "failing") for name, state in states.items())
     yield _gauge("esb_target_down", "1 while a target fails or gets nothing", ["target"], down)
-    paused = (((item["name"],), is_paused_on_purpose(item)) for item in targets)
+    paused = (((name,), state.is_intended) for name, state in states.items())
     yield _gauge("esb_target_paused", "1 while a target is paused on purpose", ["target"], paused)
     pairs = [(route["name"], target) for route in status["routes"] for target in route.get("to", ())]
-    names = {item["name"] for item in targets}
-    held = [((*pair, state), 0) for pair in pairs for state in ("dead", "parked") if pair[1] in names]
+    held = [((*pair, state), 0) for pair in pairs for state in ("dead", "parked") if pair[1] in states]
     held += [((route, target, state), count) for route, target, state, count in details.held]
     yield _gauge("esb_held_deliveries", "Dead and parked deliveries", ["route", "target", "state"], held)
 

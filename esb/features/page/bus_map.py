@@ -16,10 +16,11 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.admin.monitoring.part_states import PartState
 from esb.admin.monitoring.traffic import SOURCE_SEPARATOR, GraphJson
 from esb.config.tools.graph import RouteLinks, System
 from esb.config.tools.systems import SystemMap, SystemUse
-from esb.features.page.figures import FigureRow, Overview, State
+from esb.features.page.figures import FigureRow, Overview
 from esb.features.page.formats import format_count, format_number, format_percent, wrap_address
 from esb.features.page.rendering import url
 from esb.groups import group_by, group_pairs
@@ -69,7 +70,7 @@ class Box(Struct, frozen=True):
     title: str
     note: str = ""
     address: str = ""
-    state: State | None = None
+    state: PartState | None = None
     symbol: str = ""
     kind: str = ""
     lines: Sequence[str] = ()

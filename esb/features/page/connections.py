@@ -1,28 +1,20 @@
 """The list of the connections and the pools, and the page of one connection, such as that of a trading partner."""
 
-from collections.abc import Sequence
-from datetime import datetime
 from typing import Any, Final
 
 from aiohttp import web
 
 from esb.admin.monitoring.adapter_certificates import NamedCertificate, list_certificates
-from esb.admin.monitoring.bus_status import BusStatus
-from esb.admin.monitoring.connections import ConnectionStatus, parts_of_row
+from esb.admin.monitoring.connections import parts_of_row
 from esb.admin.request_parsing import check_name
 from esb.admin.request_types import ConnectionRequest
 from esb.features.counters.acknowledgements import AcksRequest, AwaitedJson, list_acknowledgements
-from esb.features.page.figures import State
-from esb.features.page.formats import format_moment
 from esb.features.page.overview import read_overview
 from esb.features.page.page_request import PageRequest
 from esb.features.page.parts import pause_part, probe_part, resume_part
-from esb.features.page.problems import PageProblem
 from esb.message.source_names import route_of_source
 
 SHOWN_ACKS: Final = 20
-IDLE_AFTER_S: Final = 300.0
-"""An older success says nothing about the system now."""
 
 
 async def list_connections(page_request: PageRequest, **shown: Any) -> web.Response:
@@ -31,10 +23,7 @@ async def list_connections(page_request: PageRequest, **shown: Any) -> web.Respo
     With a name in the address, the page also has the form that pauses this connection.
     """
     overview = await read_overview(page_request)
-    rows = []
-    for item in _list_with_parts(overview.status):
-        state = _find_trouble(item, overview.problems) or _find_use(item, overview.status, page_request)
-        rows.append((item, state))
+    rows = [(item, overview.states[f"connection.{item['name']}"]) for item in overview.status["named_connections"]]
     rows.sort(key=lambda row: row[1].rank)
     chosen = page_request.request.match_info.get("name") or page_request.request.query.get("pause")
     return page_request.render("connections.html", overview=overview, connections=rows, chosen=chosen, **shown)
@@ -43,7 +32,7 @@ async def list_connections(page_request: PageRequest, **shown: Any) -> web.Respo
 async def show_connection(page_request: PageRequest) -> web.Response:
     """Shows the traffic of one connection in both directions, its open acknowledgements and its certificates."""
     overview = await read_overview(page_request)
-    connections = {item["name"]: item for item in _list_with_parts(overview.status)}
+    connections = {item["name"]: item for item in overview.status["named_connections"]}
     connection = connections[check_name("connection", page_request.request.match_info["name"], connections)]
     parts = set(connection["parts"])
     if connection.get("is_row"):  # its parts may be off, and its route may listen for the partner's requests
@@ -56,21 +45,13 @@ async def show_connection(page_request: PageRequest) -> web.Response:
         "connection.html",
         overview=overview,
         connection=connection,
-        state=_find_trouble(connection, overview.problems) or _find_use(connection, overview.status, page_request),
+        state=overview.states[f"connection.{connection['name']}"],
         problems=[item for item in overview.problems if item.stops_bus or own & {item.component, *item.parts}],
         routes=[row for row in overview.routes if row.name in readers],
         targets=targets,
         acks=[item for row in targets for item in await _read_acks(page_request, row.name)],
         certificates=await _read_certificates(page_request, connection["name"]),
     )
-
-
-def _list_with_parts(status: BusStatus) -> list[ConnectionStatus]:
-    """Lists the connections. A row without one gets its route and target as parts, which then give its state."""
-    return [
-        {**item, "parts": sorted(parts_of_row(item["name"]))} if item.get("is_only_row") else item
-        for item in status["named_connections"]
-    ]
 
 
 async def _read_acks(page_request: PageRequest, target: str) -> list[AwaitedJson]:
@@ -95,34 +76,3 @@ async def probe(page_request: PageRequest) -> web.Response:
 
 async def resume(page_request: PageRequest) -> web.Response:
     return await resume_part(page_request, "connection")
-
-
-def _find_trouble(connection: ConnectionStatus, problems: Sequence[PageProblem]) -> State | None:
-    """Returns the state of a connection that is paused or fails, or None.
-
-    Held items and the pauses of its uses say nothing about a connection.
-    """
-    if connection.get("paused"):
-        return State("paused", "paused")
-    if own := next((item for item in problems if item.component == f"connection.{connection['name']}"), None):
-        return State(own.severity, "failing")
-    if any(item.severity == "failing" and item.component in connection["parts"] for item in problems):
-        return State("attention", "a route fails")
-    return None
-
-
-def _find_use(connection: ConnectionStatus, status: BusStatus, page_request: PageRequest) -> State:
-    """Returns the state of a connection without a problem, by its last use."""
-    targets = (item for item in status["targets"] if f"target.{item['name']}" in connection["parts"])
-    if any(item.get("failed", "") > item.get("answered", "") for item in targets):
-        return State("attention", "the last delivery has failed")
-    last = connection.get("last_success")
-    if last and page_request.site.now() - datetime.fromisoformat(last).timestamp() < IDLE_AFTER_S:
-        return State("ok", "ok")
-    if any(pool["in_use"] and set(pool["uses"]) & set(connection["parts"]) for pool in status.get("pools", ())):
-        return State("waiting", "in use")
-    if last:
-        return State("idle", f"not used since {format_moment(last, page_request.site.zone())}")
-    if connection.get("notifies") and not connection["routes"]:
-        return State("idle", "for alerts")
-    return State("idle", "not used since the start" if connection["routes"] else "unused")

@@ -5,31 +5,18 @@
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
-from typing import Final, cast
+from typing import cast
 
 from msgspec import Struct
 
-from esb.admin.monitoring.incidents import SEVERITIES
+from esb.admin.monitoring.part_states import PartState, find_states
+from esb.admin.monitoring.route_links import RouteLinks
 from esb.admin.monitoring.traffic_meter import HISTORY_MINUTES
 from esb.features.page.problems import PageProblem, list_notes, list_problems
 lazy from esb.admin.monitoring.bus_status import BusStatus
 lazy from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
 lazy from esb.admin.monitoring.traffic import NamedRates, RatesJson, Traffic
 lazy from esb.admin.serializers import GroupJson
-
-_OF_TARGET: Final = frozendict({"failing": "target fails", "paused": "target paused", "attention": "attention"})
-
-
-class State(Struct, frozen=True):
-    """The shown state of a route, target or connection: a tone, which gives its icon and colour, and a word."""
-
-    tone: str
-    word: str
-
-    @property
-    def rank(self) -> int:
-        """The sort key of the state. The worst state has the lowest rank."""
-        return SEVERITIES.index(self.tone) if self.tone in SEVERITIES else len(SEVERITIES)
 
 
 class Rates(Struct, frozen=True):
@@ -56,7 +43,7 @@ class FigureRow(Struct, frozen=True):
     """A route or a target: its entries in the status and in the traffic, and its counts of held items."""
 
     name: str
-    state: State
+    state: PartState
     status: "RouteStatus | TargetStatus"
     traffic: "RatesJson"
     held: Mapping[str, int]
@@ -84,7 +71,7 @@ class FigureRow(Struct, frozen=True):
 
 class Overview(Struct, frozen=True):
     """All that the overview shows of a bus: its status, problems, routes, targets and totals. Routes and targets with
-    the worst state come first. `links` has the traffic of "ROUTE TARGET".
+    the worst state come first. `links` has the traffic of "ROUTE TARGET", and `states` the state of each component.
     """
 
     status: "BusStatus"
@@ -94,6 +81,15 @@ class Overview(Struct, frozen=True):
     links: "Mapping[str, NamedRates]"
     held: Mapping[str, int]
     rates: Rates
+    states: Mapping[str, PartState]
+
+    def list_waiting_behind(self, route: str) -> list[tuple[str, int]]:
+        """The later routes of this one in which messages wait, each with their number. Unread events count too."""
+        waiting = Counter({row.name: row.waiting for row in self.routes})
+        for item in self.status.get("subscriptions", ()):
+            waiting[item["route"]] += item["lag"] or 0
+        later = (item["name"] for item in RouteLinks(self.status["routes"]).list_later(route))
+        return [(name, waiting[name]) for name in later if waiting[name]]
 
     @property
     def notes(self) -> list[PageProblem]:
@@ -112,10 +108,9 @@ def build_overview(
     """Builds the overview from the responses of `/status` and `/traffic`, and from the groups of `/held/{kind}` by
     kind.
     """
-    problems = list_problems(status, traffic["failing"], held)
-    states = _find_states(problems)
+    problems = list_problems(status, held)
+    states = find_states(status)
     counts = _count_held(held)
-    well = State("ok", "ok") if status["running"] else State("idle", "stopped")
     nothing: Counter[str] = Counter()
     idle: RatesJson = {"last_minute": 0, "attempts": 0, "failures": 0}
 
@@ -124,7 +119,7 @@ def build_overview(
     ) -> list[FigureRow]:
         figures = {item["name"]: item for item in rates}
         rows = [
-            FigureRow(name, states.get(key, well), item, figures.get(name, idle), counts.get(key, nothing), now)
+            FigureRow(name, states[key], item, figures.get(name, idle), counts.get(key, nothing), now)
             for item in parts
             for name, key in [(item["name"], f"{kind}.{item['name']}")]
         ]
@@ -138,7 +133,7 @@ def build_overview(
     routes = list_rows("route", status["routes"], traffic["routes"])
     rates = read_rates(sums, now)
     targets = list_rows("target", status["targets"], traffic["targets"])
-    return Overview(status, problems, routes, targets, links, counts.get("", Counter()), rates)
+    return Overview(status, problems, routes, targets, links, counts.get("", Counter()), rates, states)
 
 
 def read_rates(entry: RatesJson, now: float) -> Rates:
@@ -151,22 +146,6 @@ def read_rates(entry: RatesJson, now: float) -> Rates:
 @lru_cache(1)
 def _name_minutes_before(present: int) -> Sequence[str]:
     return [str(minute) for minute in range(present - HISTORY_MINUTES, present)]
-
-
-def _find_states(problems: Sequence[PageProblem]) -> dict[str, State]:
-    """The state of each component that has problems, by its worst problem."""
-    states: dict[str, State] = {}
-    for problem in problems:
-        for component in (problem.component, *problem.parts):
-            states.setdefault(component, State(problem.severity, problem.severity))
-        word = (
-            _OF_TARGET[problem.severity]
-            if problem.component.startswith(("target.", "connection."))
-            else problem.severity
-        )
-        for route in problem.routes:
-            states.setdefault(f"route.{route['name']}", State(problem.severity, word))
-    return states
 
 
 def _count_held(held: Mapping[str, Sequence[GroupJson]]) -> dict[str, Counter[str]]:

@@ -17,7 +17,7 @@ from esb.admin.monitoring.status import read_status
 from esb.admin.monitoring.traffic import read_traffic
 from esb.admin.request_parsing import KINDS
 from esb.admin.request_types import HeldListRequest
-from esb.admin.serializers import GroupJson, NamedTime
+from esb.admin.serializers import GroupJson
 from esb.features.page.answers import with_answers
 from esb.features.page.figures import FigureRow, Overview, build_overview, filter_rows, has_held
 from esb.features.page.page_request import PageRequest
@@ -82,11 +82,7 @@ async def read_overview(page_request: PageRequest) -> Overview:
 async def read_problems_of(page_request: PageRequest, address: str) -> list[PageProblem]:
     """The problems that link to the page with this address, which must not be a page of held items. Raises Refused."""
     status: BusStatus = {**await page_request.get(read_status), "held": []}
-
-    def select(failing: Sequence[NamedTime]) -> list[PageProblem]:
-        return [item for item in list_problems(status, failing, {}) if item.page[1] == address]
-
-    return select((await page_request.get(read_traffic))["failing"]) if select(()) else []
+    return [item for item in list_problems(status, {}) if item.page[1] == address]
 
 
 async def redirect_to_overview(page_request: PageRequest) -> web.Response:

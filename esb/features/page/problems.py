@@ -10,6 +10,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.monitoring.incidents import SEVERITIES, Incident, list_incidents, route_of
+from esb.admin.monitoring.part_states import list_affected_routes
+from esb.admin.monitoring.route_links import RouteLinks
 from esb.admin.request_parsing import parse_kind
 from esb.admin.request_types import HeldListRequest, LastAnswerRequest
 from esb.features.page.formats import format_count
@@ -18,7 +20,7 @@ from esb.groups import group_pairs
 from esb.remedies import Remedy, first_command
 lazy from esb.admin.monitoring.bus_status import BusStatus
 lazy from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
-lazy from esb.admin.serializers import GroupJson, NamedTime
+lazy from esb.admin.serializers import GroupJson
 
 _HELD_ADVICE: Final = "Correct the cause and try again, or discard {them}. Nothing is sent until you decide."
 _RETRY_ADVICE: Final = "Check the target. Its deliveries are retried, and go out when it works again."
@@ -89,20 +91,18 @@ class PageProblem(Struct, frozen=True, kw_only=True):
         return self.severity == "failing" and self.component in ("bus", "store")
 
 
-def list_problems(
-    status: BusStatus, failing: Sequence[NamedTime], held: Mapping[str, Sequence[GroupJson]]
-) -> list[PageProblem]:
+def list_problems(status: BusStatus, held: Mapping[str, Sequence[GroupJson]]) -> list[PageProblem]:
     """Turns the incidents of a status into problems for the page. The worst come first: by severity, then by the number
     of messages. `held` has the groups of each kind.
     """
-    since = {item["name"]: item["first"] for item in failing}
     targets = {f"target.{item['name']}": item for item in status["targets"]}
-    routes = _routes_by_component(status)
+    routes = {route["name"]: route for route in status["routes"]}
+    links = RouteLinks(status["routes"])
     groups = _groups_by_component(held)
     problems: list[PageProblem] = []
     with_held = set()
     for incident in list_incidents(status):
-        problem = _from_incident(incident, routes, since)
+        problem = _from_incident(incident, list_affected_routes(incident, links))
         if incident.held and incident.component in groups:
             if incident.component in with_held:
                 continue
@@ -111,8 +111,7 @@ def list_problems(
         elif incident.component in targets:
             problem = _with_target(problem, targets[incident.component])
         elif incident.parts:
-            parts = [_from_incident(replace(incident, component=part), routes, since) for part in incident.parts]
-            problem = _with_parts(problem, parts, targets)
+            problem = _with_parts(problem, incident.parts, targets)
         problems.append(problem)
     return sorted(_with_unique_ids(problems), key=lambda item: (SEVERITIES.index(item.severity), -item.messages))
 
@@ -144,14 +143,6 @@ def _with_unique_ids(problems: Sequence[PageProblem]) -> Iterator[PageProblem]:
         yield problem if seen[problem.id] == 1 else replace(problem, id=f"{problem.id}-{seen[problem.id]}")
 
 
-def _routes_by_component(status: BusStatus) -> dict[str, list[RouteStatus]]:
-    return group_pairs(
-        (component, route)
-        for route in status["routes"]
-        for component in (f"route.{route['name']}", *(f"target.{name}" for name in route.get("to", ())))
-    )
-
-
 def _groups_by_component(held: Mapping[str, Sequence[GroupJson]]) -> dict[str, list[GroupJson]]:
     found: dict[str, list[GroupJson]] = {}
     for kind, groups in held.items():
@@ -162,21 +153,20 @@ def _groups_by_component(held: Mapping[str, Sequence[GroupJson]]) -> dict[str, l
     return found
 
 
-def _from_incident(
-    incident: Incident, routes: Mapping[str, Sequence[RouteStatus]], since: Mapping[str, str]
-) -> PageProblem:
+def _from_incident(incident: Incident, hit: Sequence[RouteStatus]) -> PageProblem:
     kind, _, name = incident.component.partition(".")
     route = name.partition(".")[0]
     component = f"target.{route}" if kind == "ack" else incident.component
-    hit = routes.get(f"route.{route}" if route_of(component) else component, ())
     if kind in ("target", "ack"):
         page = ("Open the target", url("/ui/targets", component.removeprefix("target.")))
     elif kind == "replay":
         page = ("Finish or stop it", url("/ui/replays", name))
     elif kind == "deployment":
         page = ("Open the table", url("/ui/tables", name, "history"))
+    elif hit and route_of(component):
+        page = ("Open the route", url("/ui/routes", route))
     else:
-        page = ("Open the route", url("/ui/routes", route)) if hit else _PAGES.get(kind, _SYSTEM_PAGE)
+        page = _PAGES.get(kind, _SYSTEM_PAGE)
     reason = (incident.summary or incident.reason) if kind == "drift" else incident.reason
     return PageProblem(
         id=f"{incident.component}-{incident.held or incident.severity}",
@@ -184,7 +174,7 @@ def _from_incident(
         component=incident.component,
         title=f"The messages of route {name} have changed" if kind == "drift" else incident.title,
         reason=reason,
-        since=incident.since or since.get(incident.component),
+        since=incident.since,
         routes=hit,
         summary=incident.summary,
         remedies=incident.remedies,
@@ -194,14 +184,12 @@ def _from_incident(
     )
 
 
-def _with_parts(problem: PageProblem, parts: Sequence[PageProblem], targets: Mapping[str, TargetStatus]) -> PageProblem:
-    """Adds the routes and the waiting deliveries of the failing `parts` to the problem of their connection."""
-    waiting = sum(targets[part.component]["waiting"] for part in parts if part.component in targets)
+def _with_parts(problem: PageProblem, parts: tuple[str, ...], targets: Mapping[str, TargetStatus]) -> PageProblem:
+    """Adds the waiting deliveries of the failing `parts` to the problem of their connection."""
+    waiting = sum(targets[part]["waiting"] for part in parts if part in targets)
     return replace(
         problem,
-        parts=tuple(part.component for part in parts),
-        since=min((part.since for part in parts if part.since), default=None),
-        routes=list({route["name"]: route for part in parts for route in part.routes}.values()),
+        parts=parts,
         advice="" if problem.severity == "paused" else _CONNECTION_ADVICE,
         messages=waiting,
         impact=format_count(waiting, "delivery waits", "deliveries wait") if waiting else "",
@@ -225,7 +213,6 @@ def _with_target(problem: PageProblem, target: TargetStatus) -> PageProblem:
         advice = _RETRY_ADVICE if target.get("failing") and not target.get("works") else ""
     return replace(
         problem,
-        since=problem.since or (target["oldest"] if target.get("failing") else None),
         advice=advice,
         attempts=attempts if is_explained else None,
         messages=waiting + in_turn,
@@ -233,9 +220,7 @@ def _with_target(problem: PageProblem, target: TargetStatus) -> PageProblem:
     )
 
 
-def _with_held(
-    problem: PageProblem, groups: Sequence[GroupJson], routes: Mapping[str, Sequence[RouteStatus]]
-) -> PageProblem:
+def _with_held(problem: PageProblem, groups: Sequence[GroupJson], routes: Mapping[str, RouteStatus]) -> PageProblem:
     """Rewrites a problem as the summary of these groups of held items. The largest group gives the reason."""
     scope, _, name = problem.component.partition(".")
     count = sum(group["count"] for group in groups)
@@ -250,7 +235,7 @@ def _with_held(
         reason=largest["reason"] + others,
         summary=largest.get("title", largest["reason"]) + others,
         since=min(group["first"] for group in groups),
-        routes=[route for name in by_route for route in routes.get(f"route.{name}", ())],
+        routes=[routes[name] for name in by_route if name in routes],
         held={route: sum(counts) for route, counts in by_route.items()},
         advice=_HELD_ADVICE.format(them="it" if count == 1 else "them"),
         messages=count,

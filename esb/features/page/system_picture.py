@@ -13,7 +13,7 @@ from esb.config.route_graph import shortest_paths
 from esb.config.tools.graph import RouteLinks
 from esb.config.tools.graph import System as End
 from esb.config.tools.systems import ASKING, Arrow, System, SystemMap
-from esb.features.page.figures import Overview, State
+from esb.features.page.figures import Overview
 from esb.features.page.formats import format_count, format_short_number, wrap_address
 from esb.features.page.problems import PageProblem
 from esb.features.page.ring_layout import LABEL_HEIGHT, LABEL_WIDTH, Curve, Layout, Pair, Rectangle, lay_out
@@ -25,6 +25,13 @@ BUS: Final = System("this bus", "bus", "esb", about="Messages begin or end withi
 _NAME_CHARS: Final = 18
 _UNSENT_STATES: Final = ("split", "gathered", "dropped", "quarantined")
 _SYMBOLS: Final = {"connection": "connection", "callers": "source", "local": "audit", "bus": "map", "timer": "waiting"}
+
+
+class Mark(Struct, frozen=True):
+    """The tone and the short text of a system or an arrow."""
+
+    tone: str
+    word: str
 
 
 class SystemBox(Struct, frozen=True, kw_only=True):
@@ -217,16 +224,16 @@ def _wrap_name(name: str) -> list[str]:
     return lines if len(lines) <= 2 else [name[:_NAME_CHARS], "…" + name[_NAME_CHARS:][1 - _NAME_CHARS :]]
 
 
-def _find_trouble(system: System, systems: SystemMap, overview: Overview) -> State | None:
-    """The problem of the system's connection, or else its targets that fail or are paused."""
-    for problem in overview.problems:
-        if problem.component == f"connection.{system.name}":
-            return State(problem.severity, problem.severity)
+def _find_trouble(system: System, systems: SystemMap, overview: Overview) -> Mark | None:
+    """The state of the system's connection, or else its targets, if they fail or are paused."""
+    state = overview.states.get(f"connection.{system.name}")
+    if state is not None and state.tone in ("failing", "paused"):
+        return Mark(state.tone, state.word)
     targets = {target for arrow in systems.arrows if arrow.end == system.name for target in arrow.targets}
     tones = [row.state.tone for row in overview.targets if row.name in targets]
     for tone in ("failing", "paused"):
         if tone in tones:
-            return State(tone, f"{format_count(tones.count(tone), 'target')} {tone}")
+            return Mark(tone, f"{format_count(tones.count(tone), 'target')} {tone}")
     return None
 
 
@@ -238,14 +245,14 @@ def _draw_bundle(
     *,
     labels: Mapping[str, str],
     count: _Count,
-    trouble: State | None,
+    trouble: Mark | None,
 ) -> Bundle:
     start, end = pair
     routes = sorted({route for arrow in arrows for route in arrow.routes})
     today = count.today
     if trouble is None:
         word = "ok" if overview.status["running"] else "stopped"
-        shown = State("flowing" if today else "idle", ("" if count.is_exact else "≤") + format_short_number(today))
+        shown = Mark("flowing" if today else "idle", ("" if count.is_exact else "≤") + format_short_number(today))
     else:
         word = f"{trouble.tone}, {trouble.word}" if trouble.word else trouble.tone
         shown = trouble
@@ -279,7 +286,7 @@ def _list_components(arrows: Sequence[Arrow], systems: SystemMap, groups: Sequen
     return {f"route.{route}" for route in routes} | {f"target.{target}" for target in targets}
 
 
-def _find_delays(pair: Pair, components: Collection[str], overview: Overview, shared: Collection[str]) -> State | None:
+def _find_delays(pair: Pair, components: Collection[str], overview: Overview, shared: Collection[str]) -> Mark | None:
     """The tone of an arrow's worst problem, with the number of messages that are held or wait, if there are any."""
     problems = [problem for problem in overview.problems if _concerns(problem, pair, components)]
     if not problems:
@@ -287,13 +294,13 @@ def _find_delays(pair: Pair, components: Collection[str], overview: Overview, sh
     worst = problems[0]
     if worst.held:
         held = sum(count for item in problems for route, count in item.held.items() if f"route.{route}" in components)
-        return State(worst.severity, f"{format_short_number(held)} held")
+        return Mark(worst.severity, f"{format_short_number(held)} held")
     targets = [row.target for row in overview.targets if f"target.{row.name}" in components]
     waiting = sum(target["waiting"] + target.get("in_turn", 0) for target in targets)
     if not waiting:
-        return State(worst.severity, "")
+        return Mark(worst.severity, "")
     limit = "≤" if any(target["name"] in shared for target in targets) else ""
-    return State(worst.severity, f"{limit}{format_short_number(waiting)} {'waits' if waiting == 1 else 'wait'}")
+    return Mark(worst.severity, f"{limit}{format_short_number(waiting)} {'waits' if waiting == 1 else 'wait'}")
 
 
 def _concerns(problem: PageProblem, pair: Pair, components: Collection[str]) -> bool:

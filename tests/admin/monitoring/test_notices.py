@@ -110,7 +110,7 @@ async def test_the_first_such_message_makes_one_problem_and_one_line_in_the_log(
         assert "sender" not in line
         [logged] = [item.getMessage() for item in caplog.records if item.levelno >= logging.WARNING]
         assert line.startswith(f"! {logged}")
-        [shown] = list_page_problems(status, [], {})
+        [shown] = list_page_problems(status, {})
         assert (shown.severity, shown.command) == ("attention", f"esb explain {first.id}")
         assert [route["name"] for route in shown.routes] == ["orders"]
         assert (await read_readiness(create_control_bus(bus.bus), {}))["state"] == "ready"
@@ -155,7 +155,7 @@ async def test_the_number_of_problems_is_bounded() -> None:
         status = await status_of(bus)
         assert len(status["problems"]) == MAX_SHOWN_NOTICES
         assert len(bus.bus.notices.list_open()) == MAX_NOTES
-        assert len({item.id for item in list_page_problems(status, [], {})}) == MAX_SHOWN_NOTICES
+        assert len({item.id for item in list_page_problems(status, {})}) == MAX_SHOWN_NOTICES
 
 
 async def test_the_status_says_when_it_has_more_notices_than_it_shows() -> None:

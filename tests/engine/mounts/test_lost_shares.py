@@ -108,7 +108,7 @@ def reason(bus: Bus, component: str) -> str:
 
 
 async def list_buttons(bus: Bus) -> set[str]:
-    problems = list_problems(await read_status(create_control_bus(bus), {}), (), {})
+    problems = list_problems(await read_status(create_control_bus(bus), {}), {})
     return {remedy["page"] for problem in problems for remedy in problem.remedies}
 
 
