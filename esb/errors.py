@@ -66,6 +66,8 @@ class Problem(Struct, frozen=True):
     """Whether this finding keeps a new configuration from running until a setting or a waiver answers it."""
     waive_if: str = ""
     """When a waiver is the right answer to a blocking finding, such as "the order does not matter"."""
+    used_in: tuple[str, int] | None = None
+    """For a problem in a template: the file and the line of the route or row that has filled it."""
 
     def __str__(self) -> str:
         where = ":".join(str(part) for part in (self.file, self.line, self.column) if part is not None) or self.place

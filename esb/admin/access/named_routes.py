@@ -130,7 +130,7 @@ async def of_own_part(limit: Limit, request: Fields) -> Collection[str]:
     name = request.get("name", "")
     if scope == "connection":
         found = await find_connection(limit.control, f"connection.{name}")
-        if found is None or not _covers_connection(limit, found):
+        if found is None or found.get("is_only_row") or not _covers_connection(limit, found):
             raise limit.refuse(f"every route that uses the connection {name!r:.60}")
         return found["routes"]
     if scope not in ("route", "target"):

@@ -14,6 +14,7 @@ from esb.admin.changes.config_view import mask_of
 from esb.admin.changes.findings import list_warnings
 from esb.admin.changes.seen_config import require_seen_config
 from esb.admin.changes.stopped_approval import sign_stopped
+from esb.admin.changes.target_probe import list_untested_logins
 from esb.admin.changes.unplanned_messages import list_unplanned
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import scopes
@@ -95,6 +96,7 @@ class AppliedFiles(Applied):
     """The response to an apply, with the warnings that remain in the new configuration."""
 
     warnings: Annotated[list[str], max]
+    untested_logins: Annotated[list[str], max]
 
 
 class RolledBack(Applied):
@@ -159,7 +161,8 @@ async def apply_plan(control: ControlBus, request: ApplyRequest) -> AppliedFiles
     plan = await config_versions.apply(bus, request["plan"], moved, action, dry=dry, probe=probe)
     mask = mask_of(bus)
     warnings = [mask.text(str(warning)) for warning in list_warnings(bus.config)]
-    return {**await _describe_change(bus, before, plan), "warnings": warnings}
+    applied = await _describe_change(bus, before, plan)
+    return {**applied, "warnings": warnings, "untested_logins": list_untested_logins(bus)}
 
 
 @post("/approve", seen="plan", has_written_names=True, role="admin", scope=scopes.APPROVE_CHANGE, ask="workers")

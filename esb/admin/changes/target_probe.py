@@ -3,11 +3,11 @@
 import asyncio
 import os
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from functools import partial
-from typing import Final
+from typing import Final, Literal
 
 from msgspec import Struct
 
+from esb.admin.changes.approvals import ChangeState
 from esb.admin.changes.new_routes import list_new_sources
 from esb.config.model import Config
 from esb.config.specs.components import ComponentSpec
@@ -25,6 +25,8 @@ PROBE_TIMEOUT_S: Final = 15.0
 """The longest time for the response of a target."""
 MAX_PROBED_PARTS: Final = 3
 """One part may have a fault of its own, but many logins at once could lock an account."""
+_BEST_FIRST: Final = ("works", "fails", "unproven")
+"""A refusal says more than a response that proves nothing."""
 
 
 class TargetsUnreachable(EsbError):
@@ -46,76 +48,86 @@ class LookupProbe(Struct, frozen=True):
     accept: Callable[[str], Awaitable[None]]
 
 
-async def probe_target(spec: TargetSpec, services: BusServices) -> tuple[bool | None, str]:
-    """Whether the target responds, and its response. None when targets of this kind cannot be probed."""
-    return await _probe(spec, f"target.{spec.name}", services)
+class ProbeAnswer(Struct, frozen=True):
+    """The result of testing a login, with its description.
+
+    With "unproven" the system responds, but has not judged the login. With "untested" esb has no way to ask it.
+    """
+
+    verdict: Literal["works", "unproven", "fails", "untested"]
+    text: str
+
+    @property
+    def responds(self) -> bool | None:
+        return None if self.verdict == "untested" else self.verdict != "fails"
 
 
-async def _probe(
-    spec: ComponentSpec, subject: str, services: BusServices, fallback: Callable[..., Awaitable[object]] | None = None
-) -> tuple[bool | None, str]:
-    probe = spec.component.probe or fallback
+async def probe_login(spec: ComponentSpec, subject: str, services: BusServices) -> ProbeAnswer:
+    """Tests the login of a source or target. An approval, an apply and Probe all ask this function.
+
+    A source without a probe logs in to read its lag.
+    """
+    component = spec.component
+    probe = component.probe or component.lag
     if probe is None:
-        return None, f"not tested: a target of the kind {spec.component.name} has no probe"
-    return await _attempt(lambda: probe(spec.options, services.context(spec, subject)))
+        return ProbeAnswer("untested", f"not tested: a {component.kind} of the kind {component.name} has no probe")
+
+    async def ask() -> tuple[bool, str]:
+        context = services.context(spec, subject)
+        if component.probe and component.ping:
+            return await component.ping(spec.options, context)
+        found = await probe(spec.options, context)
+        return True, str(found) if component.probe else "it takes connections"
+
+    return await _attempt(ask())
 
 
-async def _attempt(probe: Callable[[], Awaitable[object]]) -> tuple[bool, str]:
+async def _attempt(question: Awaitable[tuple[bool, str]]) -> ProbeAnswer:
+    """Waits for a question that returns whether its response proves the login, and a description."""
     try:
         async with asyncio.timeout(PROBE_TIMEOUT_S):
-            return True, str(await probe())
+            is_proof, text = await question
     except PLUGIN_ERRORS as error:
-        return False, _describe_failure(error)
+        return ProbeAnswer("fails", _describe_failure(error))
+    return ProbeAnswer("works" if is_proof else "unproven", text)
 
 
-async def diagnose_target(
-    spec: TargetSpec, services: BusServices, last_code: str, last_error: str
-) -> tuple[bool | None, str]:
-    """Probes a target for an operator. `last_code` and `last_error` are of a delivery that waits for a retry. They
-    decide where the response proves no more than a connection."""
-    ping = spec.component.ping
-    if ping is None or spec.component.probe is None:
-        return await probe_target(spec, services)
-    try:
-        async with asyncio.timeout(PROBE_TIMEOUT_S):
-            is_proof, detail = await ping(spec.options, services.context(spec, f"target.{spec.name}"))
-    except PLUGIN_ERRORS as error:
-        return False, _describe_failure(error)
-    if not last_code or last_code in NOT_CONNECTED:
-        return True, detail
-    return (
-        is_proof,
-        f"{detail}. A waiting delivery failed with {last_code} {last_error}. To retry it, run esb now {spec.place[1]}",
-    )
+async def _as_proof(question: Awaitable[str]) -> tuple[bool, str]:
+    return True, await question
 
 
-async def probe_connection(
-    bus: Bus, parts: Sequence[str], adapters: Mapping[str, ComponentSpec]
-) -> tuple[bool | None, str]:
-    """Tests a `[connection.NAME]` by probing the first sources and targets that use it, and returns whether any works,
-    with a text.
+def with_last_failure(answer: ProbeAnswer, code: str, error: str) -> ProbeAnswer:
+    """Adds the failure of a delivery that waits for a retry. It decides where the answer has not proven the login."""
+    if not answer.responds or not code or code in NOT_CONNECTED:
+        return answer
+    text = f"{answer.text}. A waiting delivery failed with {code} {error}"
+    return ProbeAnswer("works" if answer.verdict == "works" else "fails", text)
 
-    If none has a probe, it tries a lookup, their health or their folders. The result is None if nothing can be tested.
+
+async def probe_connection(bus: Bus, parts: Sequence[str], adapters: Mapping[str, ComponentSpec]) -> ProbeAnswer:
+    """Tests a connection or a row by probing the first of its sources and targets, and returns the best answer.
+
+    If none has a probe, it tries a lookup, their health or their folders.
     """
     healths = bus.services.healths
     testable = {name for name, spec in adapters.items() if spec.component.probe or spec.component.lag}
     if chosen := [part for part in parts if part in testable][:MAX_PROBED_PARTS]:
-        answers = await asyncio.gather(*(_probe_part(adapters[part], part, bus.services) for part in chosen))
-        part, (works, text) = max(zip(chosen, answers, strict=True), key=lambda item: bool(item[1][0]))
-        return works, f"{text} (tested with {bus.config.names.shown_part(part)})"
+        answers = await asyncio.gather(*(probe_login(adapters[part], part, bus.services) for part in chosen))
+        part, best = min(zip(chosen, answers, strict=True), key=lambda item: _BEST_FIRST.index(item[1].verdict))
+        return ProbeAnswer(best.verdict, f"{best.text} (tested with {bus.config.names.shown_part(part)})")
     lookup = next((part for part in parts if part.startswith("lookup.")), None)
     if lookup:
         probe = bus.parts.find(LookupProbe)
         if probe:
-            works, text = await _attempt(partial(probe.connect, lookup.removeprefix("lookup.")))
-            return works, f"{text} (tested with {lookup})"
+            answer = await _attempt(_as_proof(probe.connect(lookup.removeprefix("lookup."))))
+            return ProbeAnswer(answer.verdict, f"{answer.text} (tested with {lookup})")
     paused = {source.name for source in bus.inbound.sources if source.pause_reason is not None}
     for part in parts:
         if part in healths and healths[part].state != "up" and part not in paused:
-            return False, f"{part} is {healths[part].state}. esb status has the reason"
+            return ProbeAnswer("fails", f"{part} is {healths[part].state}. Its problem in the status has the reason")
     if specs := [spec for name, spec in adapters.items() if name in parts and "folder" in spec.traits]:
-        return await _attempt(partial(asyncio.to_thread, _check_folders, bus.config, specs))
-    return None, "not tested: it has no source or target with a probe"
+        return await _attempt(_as_proof(asyncio.to_thread(_check_folders, bus.config, specs)))
+    return ProbeAnswer("untested", "not tested: it has no source or target with a probe")
 
 
 def _check_folders(config: Config, specs: Sequence[ComponentSpec]) -> str:
@@ -137,14 +149,6 @@ def _check_folders(config: Config, specs: Sequence[ComponentSpec]) -> str:
     return f"esb has access to its folders{missing}"
 
 
-async def _probe_part(spec: ComponentSpec, part: str, services: BusServices) -> tuple[bool | None, str]:
-    """Probes one source or target of a connection. A source without a probe logs in to read its lag."""
-    if isinstance(spec, TargetSpec):
-        return await diagnose_target(spec, services, "", "")
-    works, text = await _probe(spec, part, services, spec.component.lag)
-    return works, text if spec.component.probe or not works else "it takes connections"
-
-
 def _describe_failure(error: BaseException) -> str:
     return f"no response within {PROBE_TIMEOUT_S:.0f} s" if isinstance(error, TimeoutError) else describe(error)
 
@@ -160,16 +164,27 @@ async def probe_new_targets(bus: Bus, config: Config, registry: Registry) -> Non
         for route, spec in list_new_sources(bus.config, config)
         if route not in bus.config.routes
     ]
-    await probe_parts(bus.services.for_config(config, registry), fresh)
+    untested = await probe_parts(bus.services.for_config(config, registry), fresh)
+    bus.parts[ChangeState].untested_logins = {config.hash: untested}
 
 
-async def probe_parts(services: BusServices, fresh: Sequence[tuple[str, str, ComponentSpec]]) -> None:
-    """Probes sources and targets, each given with its label and its subject. Raises TargetsUnreachable."""
+def list_untested_logins(bus: Bus) -> list[str]:
+    """Returns the warnings of the probe that has preceded the running configuration."""
+    return bus.parts[ChangeState].untested_logins.get(bus.config.hash, [])
+
+
+async def probe_parts(services: BusServices, fresh: Sequence[tuple[str, str, ComponentSpec]]) -> list[str]:
+    """Probes sources and targets, each given with its label and its subject. Returns a warning for each login that
+    stays untested. Raises TargetsUnreachable."""
     with trying_secrets():
         services.open_auths()
-        answers = await asyncio.gather(*(_probe(spec, subject, services) for _, subject, spec in fresh))
-    silent = [f"{name} ({detail})" for (name, *_), (good, detail) in zip(fresh, answers, strict=True) if good is False]
-    if silent:
+        answers = await asyncio.gather(*(probe_login(spec, subject, services) for _, subject, spec in fresh))
+    named = [(label, answer) for (label, *_), answer in zip(fresh, answers, strict=True)]
+    if failed := [f"{label} ({answer.text})" for label, answer in named if answer.verdict == "fails"]:
         raise TargetsUnreachable(
-            f"not applied, the previous configuration continues. These targets cannot be reached: {', '.join(silent)}"
+            "not applied, the previous configuration continues. "
+            f"These cannot be reached, or refuse the login: {', '.join(failed)}"
         )
+    return [
+        f"the login of {label} is untested: {answer.text}" for label, answer in named if answer.verdict == "unproven"
+    ]

@@ -1,7 +1,7 @@
 """The `[connection.*]` sections and the pools in the status."""
 
 import asyncio
-from typing import Annotated, Final, NotRequired, TypedDict
+from typing import Annotated, Final, Literal, NotRequired, TypedDict
 
 from esb.admin.api.merge_rules import Earliest, Identity, Latest
 from esb.admin.api.name_fields import PartName
@@ -10,6 +10,7 @@ from esb.admin.plain_values import format_time
 from esb.config.model import Config
 from esb.config.specs.components import ComponentSpec
 from esb.config.tools.affected_routes import used_places
+from esb.config.tools.row_changes import find_address, list_calling_parts
 from esb.engine.bus import Bus
 from esb.engine.ingress.source_runner import sources_of
 from esb.engine.store.pause_table import read_pause_starts, read_pauses
@@ -17,8 +18,20 @@ from esb.engine.store.pause_table import read_pause_starts, read_pauses
 IDLE_AFTER_S: Final = 300.0
 """An older success says nothing about the system now."""
 
+PauseScope = Literal["connection", "target", "route"]
 
-class ConnectionStatus(TypedDict):
+
+class PartnerFacts(TypedDict):
+    """Where the system of a connection or a row is, and how it is paused."""
+
+    address: str
+    table: str
+    """The table that has its row, or ""."""
+    pause_scopes: list[PauseScope]
+    """The parts with its name whose pauses together stop all calls to the system."""
+
+
+class ConnectionStatus(PartnerFacts):
     """The state of one `[connection.NAME]`.
 
     `parts` are the components that use it: `target.erp`, `lookup.prices`, or a source such as `route.orders`.
@@ -36,7 +49,7 @@ class ConnectionStatus(TypedDict):
     is_row: NotRequired[bool]
     """A row of a lookup makes it, and perhaps a route and a target with its name."""
     is_only_row: NotRequired[bool]
-    """It is a row whose template makes no connection. It has no `parts`, and cannot be paused or probed."""
+    """It is a row whose template makes no connection. It has no `parts`."""
     paused: NotRequired[str]
     paused_since: NotRequired[Earliest[str | None]]
     paused_until: NotRequired[Latest[str | None]]
@@ -130,9 +143,17 @@ async def _read_with_rows(control: ControlBus) -> list[ConnectionStatus]:
 
 
 async def find_connection(control: ControlBus, name: str) -> ConnectionStatus | None:
-    """The connection `NAME` or `connection.NAME`. A target with this name comes first."""
-    named = (item for item in await read_connections(control) if item["name"] == name.removeprefix("connection."))
-    return None if name in control.config.targets else next(named, None)
+    """The connection or row `NAME` or `connection.NAME`. A target with this name comes first.
+
+    The `parts` of a row include its route and target if they call the partner without a connection.
+    """
+    own_name = name.removeprefix("connection.")
+    found = next((item for item in await _read_with_rows(control) if item["name"] == own_name), None)
+    if found is None or name in control.config.targets:
+        return None
+    stored = control.config.names.stored
+    direct = [f"{kind}.{stored(kind, own_name)}" for kind in found["pause_scopes"] if kind != "connection"]
+    return {**found, "parts": [*found["parts"], *direct]}
 
 
 def list_adapters(config: Config) -> dict[str, ComponentSpec]:
@@ -163,6 +184,7 @@ def _describe_connections(config: Config) -> list[ConnectionStatus]:
             "routes": [route for route, places in used.items() if any(use[:2] in places for use in spec.uses)],
             "notifies": any(use[0] == "notify" for use in spec.uses),
             "is_row": name in config.rows,
+            **_describe_partner(config, name),
         }
         for name, spec in config.connections.items()
     ]
@@ -175,8 +197,23 @@ def _describe_connections(config: Config) -> list[ConnectionStatus]:
             "routes": [route for route, places in used.items() if {("route", name), ("target", name)} & places],
             "is_row": True,
             "is_only_row": True,
+            **_describe_partner(config, name),
         }
         for name, row in config.rows.items()
         if name not in config.connections
     ]
     return connections + rows
+
+
+def _describe_partner(config: Config, name: str) -> PartnerFacts:
+    row = config.rows.get(name)
+    connection = config.connections.get(name)
+    scopes: list[PauseScope] = [] if connection is None else ["connection"]
+    if row is not None:
+        covered = set() if connection is None else {use[0] for use in connection.uses if use[1] == name}
+        scopes += [kind for kind in list_calling_parts(config, name) if kind not in covered]
+    return {
+        "address": find_address(config, name),
+        "table": "" if row is None else config.raw_values["lookup"][row.lookup]["csv"],
+        "pause_scopes": scopes or ["route"],
+    }

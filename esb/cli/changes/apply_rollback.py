@@ -94,6 +94,7 @@ def apply(
     response = _request_apply(file, {**request, "plan": plan, "moved": _parse_moves(moves)})
     if not shows_plan:
         print_warnings(response.get("warnings", ()))
+    print_lines(response.get("untested_logins", ()), prefix="! ", err=True)
     print_response(response, as_json, _print_config)
     _finish_change(file, response, update, why)
 

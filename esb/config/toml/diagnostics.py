@@ -86,9 +86,13 @@ class ValueLocation(NamedTuple):
     file: TomlFile
     path: Place
 
-    def __str__(self) -> str:
+    @property
+    def line(self) -> int:
         line, _ = self.file.positions.position(self.path) or (1, 1)
-        return f"{self.file.name}:{line}"
+        return line
+
+    def __str__(self) -> str:
+        return f"{self.file.name}:{self.line}"
 
 
 class Expansion(NamedTuple):
@@ -222,7 +226,9 @@ class SourceMap:
             return problem
         expansion = self._expansions.get(self._nearest(place) or ())
         if expansion is not None:
-            problem = replace(problem, message=f"{problem.message} ({expansion.describe(key=key)})")
+            message = f"{problem.message} ({expansion.describe(key=key)})"
+            user = self._expansions.get(place[:2], expansion).route  # the value may come by the row's connection
+            problem = replace(problem, message=message, used_in=(user.file.name, user.line))
             offset = offset if expansion.exact else None
             found = expansion.template if key and place in self._expansions else found
         file, path = found

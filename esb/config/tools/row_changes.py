@@ -1,11 +1,12 @@
 """Compares the rows that fill templates in two configurations, and says in one line what changes for each. Pure."""
 
 import hashlib
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 from msgspec import Struct
 
 from esb.config.model import Config
+from esb.config.specs.components import ComponentSpec
 from esb.config.specs.routes import RowSpec
 from esb.message.masking import Mask
 from esb.message.part_names import PartKind
@@ -74,12 +75,28 @@ def _list_cells(row: RowSpec) -> dict[str, Any]:
 
 
 def _find_address(config: Config, row: RowSpec | None) -> str:
-    if row is None:
-        return ""
-    if row.name in config.connections:
-        return mask_login(config.connections[row.name].address)
-    target = config.written.targets.get(row.name)
-    return "" if target is None else mask_login(str(target.main_value))
+    return "" if row is None else find_address(config, row.name)
+
+
+def find_address(config: Config, name: str) -> str:
+    """Returns the address of the connection or row with this name, without a login."""
+    if name in config.connections:
+        return mask_login(config.connections[name].address)
+    for spec in list_calling_parts(config, name).values():
+        return mask_login(str(getattr(spec.options, spec.component.address_option, None) or spec.main_value))
+    return ""
+
+
+def list_calling_parts(config: Config, row: str) -> dict[Literal["target", "route"], ComponentSpec]:
+    """Returns the target of a row, and the source of its route if that logs in to another system."""
+    written = config.written
+    parts: dict[Literal["target", "route"], ComponentSpec] = {}
+    if row in written.targets:
+        parts["target"] = written.targets[row]
+    sources = written.routes[row].sources if row in written.routes else ()
+    if source := next((item for item in sources if item.component.calls), None):
+        parts["route"] = source
+    return parts
 
 
 def _shorten(cell: Any) -> str:

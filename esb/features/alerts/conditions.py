@@ -146,7 +146,7 @@ def _move_to_connection(findings: dict[FindingKey, AlertFinding], key: FindingKe
         kind="down",
         title=outage.title,
         command=outage.command,
-        page="/ui/connections",
+        page=f"/ui/connections/{outage.component.removeprefix('connection.')}",
     )
     routes = (*findings.get(moved.key, moved).routes, *moved.routes)
     findings[moved.key] = replace(moved, routes=tuple(dict.fromkeys(routes)))

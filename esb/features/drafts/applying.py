@@ -15,7 +15,7 @@ from esb.admin.changes.config_versions import apply_plan
 from esb.admin.changes.home_moves import describe_home_moves
 from esb.admin.changes.new_routes import list_folders_to_make
 from esb.admin.changes.secret_trial import require_readable_secrets
-from esb.admin.changes.target_probe import probe_new_targets
+from esb.admin.changes.target_probe import list_untested_logins, probe_new_targets
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints.declarations import NO_PREVIEW, Post, post
 from esb.admin.request_parsing import BadRequest, DraftOutdated
@@ -44,6 +44,7 @@ class AppliedDraft(TypedDict):
     applied: bool
     hash: str
     waiting: list[TargetWaiting]
+    untested_logins: list[str]
 
 
 @post(WRITE_PATH, seen="plan", role="admin", ask="first", has_written_names=True)
@@ -144,7 +145,8 @@ async def close_draft(control: ControlBus, request: DraftRequest) -> AppliedDraf
         await _note_own_write(control, draft.file, draft.base)
     else:
         await finish_draft(control, draft)
-    return {"applied": is_running, "hash": config.hash, "waiting": []}
+    untested = list_untested_logins(control.require_bus())
+    return {"applied": is_running, "hash": config.hash, "waiting": [], "untested_logins": untested}
 
 
 async def apply_in_workers(to_first: Post, to_all: Post, request: Mapping[str, Any]) -> tuple[int, Any]:

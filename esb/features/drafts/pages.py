@@ -20,7 +20,7 @@ from esb.features.drafts.requests import (
     SaveRequest,
 )
 from esb.features.drafts.viewing import plan_draft
-from esb.features.page.configuration import describe_refusal, read_plan_form, render_plan
+from esb.features.page.configuration import describe_refusal, read_plan_form, render_plan, with_untested_logins
 from esb.features.page.page_part import Page, PagePart
 from esb.features.page.page_request import ActionNotice, MenuEntry, PageRequest, Refused
 from esb.features.page.rendering import url
@@ -144,7 +144,7 @@ async def apply(page_request: PageRequest) -> web.Response:
     notice = await after_change(
         page_request, response["waiting"], notice, update="update" in form, reason=fields["reason"]
     )
-    return page_request.redirect(HOME, notice)
+    return page_request.redirect(HOME, with_untested_logins(notice, response["untested_logins"]))
 
 
 async def sign(page_request: PageRequest) -> web.Response:

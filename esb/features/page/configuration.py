@@ -1,10 +1,11 @@
 """The pages of the configuration: the running one, its history, the plan for the files on disk, and rollback."""
 
 import asyncio
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, cast
 
 from aiohttp import web
+from msgspec.structs import replace
 
 from esb.admin.changes import plan_process
 from esb.admin.changes.applying import PlanOutdated
@@ -152,7 +153,7 @@ async def apply(page_request: PageRequest) -> web.Response:
     why = "--break-glass" if request["break_glass"] else "--why"
     options = ["--probe" if request["probe"] else "", reason and why, reason]
     line = command("apply", fields["plan"][:12], *_move_words(moves), *options)
-    return await _finish_change(page_request, response, line)
+    return await _finish_change(page_request, response, line, response["untested_logins"])
 
 
 async def approve(page_request: PageRequest) -> web.Response:
@@ -195,14 +196,23 @@ async def roll_back(page_request: PageRequest) -> web.Response:
     return await _finish_change(page_request, response, line)
 
 
-async def _finish_change(page_request: PageRequest, response: Applied, line: str) -> web.Response:
+async def _finish_change(
+    page_request: PageRequest, response: Applied, line: str, untested: Sequence[str] = ()
+) -> web.Response:
     """Updates the waiting deliveries if the form asks for it, and shows the result."""
     form = await page_request.form()
     update = "update" in form
     reason = form.get("reason", "").strip()
     notice = _describe_change(response, f"{line} --update" if update and response["waiting"] else line)
     notice = await after_change(page_request, response["waiting"], notice, update=update, reason=reason)
-    return page_request.redirect("/ui/config", notice)
+    return page_request.redirect("/ui/config", with_untested_logins(notice, untested))
+
+
+def with_untested_logins(notice: ActionNotice, warnings: Sequence[str]) -> ActionNotice:
+    """Adds to the notice of an apply which logins its probe could not test."""
+    if not warnings:
+        return notice
+    return replace(notice, tone="attention", detail="\n".join(filter(None, [notice.detail, *warnings])))
 
 
 def _describe_change(response: Applied, line: str) -> ActionNotice:

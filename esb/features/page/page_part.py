@@ -61,6 +61,8 @@ class PagePart(Struct, frozen=True, kw_only=True):
     """Shown below the outcomes of a message of this route: where to look if they are wrong."""
     route_facts: Callable[[PageRequest, str], Awaitable[Mapping[str, RenderedSection]]] | None = None
     """Facts about the route with this name, by their titles."""
+    partner_row: Callable[[PageRequest, str, str], Awaitable[RenderedSection]] | None = None
+    """Shown on the page of a partner, which is a row of this table and has this name."""
     target_section: Callable[[PageRequest, str], Awaitable[RenderedSection]] | None = None
     """Shown on the page of the target with this name."""
 

@@ -1,7 +1,7 @@
 """The page of a route, and the parts that it shares with that of a target: figures, problems, pause and resume."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from datetime import datetime, tzinfo
 from typing import Any, Final, Literal
 from uuid import uuid4
@@ -81,8 +81,8 @@ async def run_now(page_request: PageRequest) -> web.Response:
 
 
 def part_url(scope: Scope, name: str) -> str:
-    """The address of the page of a route or a target. Actions on a connection return to the list."""
-    return "/ui/connections" if scope == "connection" else url(f"/ui/{scope}s", name)
+    """The address of the page of a route, a target or a connection."""
+    return url(f"/ui/{scope}s", name)
 
 
 async def read_part(page_request: PageRequest, scope: Literal["route", "target"]) -> dict[str, Any]:
@@ -143,36 +143,47 @@ def parse_until(text: str, zone: tzinfo, now: float) -> datetime | None:
 
 
 async def pause_part(
-    page_request: PageRequest, scope: Scope, show: Callable[..., Awaitable[web.Response]]
+    page_request: PageRequest, scope: Scope, show: Callable[..., Awaitable[web.Response]], parts: Sequence[Scope] = ()
 ) -> web.Response:
     """Pauses a route, target or connection with the reason and the end in the form, and goes back to its page. `show`
-    draws that page after a refusal.
+    draws that page after a refusal. `parts` are the scopes that are paused in its place.
     """
     name = page_request.request.match_info["name"]
     form = await page_request.form()
     zone = page_request.site.zone()
     reason = form.get("reason", "").strip()
+    parts = parts or [scope]
     try:
         until = parse_until(form.get("until", ""), zone, page_request.site.now())
         end = None if until is None else until.isoformat(timespec="seconds")
-        response = await page_request.post(pauses.pause, PauseRequest(scope=scope, name=name, reason=reason, until=end))
+        for part in parts:
+            request = PauseRequest(scope=part, name=name, reason=reason, until=end)
+            response = await page_request.post(pauses.pause, request)
     except (EsbError, Refused) as error:
         if isinstance(error, Refused) and error.status != 400:
             raise
         return await show(
             page_request, notice=ActionNotice("failing", f"Not paused: {error}."), typed=form, http_status=400
         )
-    text = f"{scope.title()} {name} is paused until {'it is resumed' if end is None else format_moment(end, zone)}."
-    notice = done(response, text, command("pause", scope, name, "--reason", reason, end and "--until", end))
+    text = f"{_name_parts(parts, name)} paused until {'it is resumed' if end is None else format_moment(end, zone)}."
+    lines = [command("pause", part, name, "--reason", reason, end and "--until", end) for part in parts]
+    notice = done(response, text, " && ".join(lines))
     return page_request.redirect(part_url(scope, name), notice)
 
 
-async def resume_part(page_request: PageRequest, scope: Scope) -> web.Response:
-    """Resumes a route, target or connection, and goes back to its page."""
+def _name_parts(parts: Sequence[Scope], name: str) -> str:
+    return f"{' and '.join(parts).capitalize()} {name} {'are' if parts[1:] else 'is'}"
+
+
+async def resume_part(page_request: PageRequest, scope: Scope, parts: Sequence[Scope] = ()) -> web.Response:
+    """Resumes a route, target or connection, or the `parts` in its place, and goes back to its page."""
     name = page_request.request.match_info["name"]
-    response = await page_request.post(pauses.resume, ResumeRequest(scope=scope, name=name))
-    remark = response["resumed"].removeprefix(f"{scope} {name}")
-    notice = done(response, f"{scope.title()} {name} is resumed{remark}.", command("resume", scope, name))
+    parts = parts or [scope]
+    responses = [await page_request.post(pauses.resume, ResumeRequest(scope=part, name=name)) for part in parts]
+    response = responses[0]
+    remark = response["resumed"].removeprefix(f"{parts[0]} {name}")
+    line = " && ".join(command("resume", part, name) for part in parts)
+    notice = done(response, f"{_name_parts(parts, name)} resumed{remark}.", line)
     return page_request.redirect(part_url(scope, name), with_dead_letters(notice, response))
 
 
@@ -194,8 +205,11 @@ async def probe_part(page_request: PageRequest, scope: Scope) -> web.Response:
     line = command("probe", subject)
     if response["ok"] is None:
         notice = ActionNotice("info", f"{scope.title()} {name} cannot be probed.", line, response["said"])
-    elif response["ok"]:
+    elif response["is_proven"]:
         notice = ActionNotice("ok", f"{scope.title()} {name} responds.", line, response["said"])
+    elif response["ok"]:
+        text = f"{scope.title()} {name} responds, but the login is untested."
+        notice = ActionNotice("attention", text, line, response["said"])
     else:
         notice = ActionNotice("failing", f"The probe of {scope} {name} failed.", line, response["said"])
     return page_request.redirect(part_url(scope, name), notice)

@@ -3,7 +3,7 @@
 # ruff: noqa: UP037 - a class would load the lazy types of fields without quotes
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final
 
 from msgspec import Struct
@@ -32,7 +32,6 @@ _CANARY_ADVICE: Final = (
     "Correct the new configuration, then start another trial."
 )
 _PAGES: Final = frozendict(
-    connection=("Open the connections", "/ui/connections"),
     table=("Open the configuration", "/ui/config"),
     draft=("Open the drafts", "/ui/drafts"),
     canary=("Open the configuration", "/ui/config"),
@@ -99,6 +98,7 @@ def list_problems(status: BusStatus, held: Mapping[str, Sequence[GroupJson]]) ->
     routes = {route["name"]: route for route in status["routes"]}
     links = RouteLinks(status["routes"])
     groups = _groups_by_component(held)
+    partners = {item["name"] for item in status.get("named_connections", ()) if item.get("is_row")}
     problems: list[PageProblem] = []
     with_held = set()
     for incident in list_incidents(status):
@@ -112,7 +112,7 @@ def list_problems(status: BusStatus, held: Mapping[str, Sequence[GroupJson]]) ->
             problem = _with_target(problem, targets[incident.component])
         elif incident.parts:
             problem = _with_parts(problem, incident.parts, targets)
-        problems.append(problem)
+        problems.append(_with_partner_page(problem, partners))
     return sorted(_with_unique_ids(problems), key=lambda item: (SEVERITIES.index(item.severity), -item.messages))
 
 
@@ -133,6 +133,15 @@ def list_notes(status: BusStatus) -> list[PageProblem]:
         )
         for item in status.get("information", ())
     ]
+
+
+def _with_partner_page(problem: PageProblem, partners: Collection[str]) -> PageProblem:
+    """Links the problem of a row's connection, route or target to the partner's page. Held items keep their list."""
+    kind, _, rest = problem.component.partition(".")
+    name = rest.partition(".")[0]
+    if problem.held or kind not in ("connection", "route", "target", "ack") or name not in partners:
+        return problem
+    return replace(problem, page=("Open the partner", url("/ui/connections", name)))
 
 
 def _with_unique_ids(problems: Sequence[PageProblem]) -> Iterator[PageProblem]:
@@ -159,6 +168,8 @@ def _from_incident(incident: Incident, hit: Sequence[RouteStatus]) -> PageProble
     component = f"target.{route}" if kind == "ack" else incident.component
     if kind in ("target", "ack"):
         page = ("Open the target", url("/ui/targets", component.removeprefix("target.")))
+    elif kind == "connection":
+        page = ("Open the connection", url("/ui/connections", name))
     elif kind == "replay":
         page = ("Finish or stop it", url("/ui/replays", name))
     elif kind == "deployment":

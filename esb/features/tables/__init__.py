@@ -97,6 +97,7 @@ def esb_pages() -> PagePart:
         held_correction=pages.find_correction,
         held_notice=pages.show_missing_of_message,
         message_causes=pages.link_tables_of_message,
+        partner_row=pages.show_row_of_partner,
         route_facts=pages.link_tables_of_route,
     )
 

@@ -200,7 +200,7 @@ async def apply_draft(control: ControlBus, draft: TableDraft) -> TableOutcome:
         )
         if bus.cluster.node.is_clustered and len(contents) > MAX_OFFER_BYTES:
             raise BadRequest(f"{table.name} is too large to be sent to other nodes. Change its file on each of them")
-        await apply_change(bus, change, contents, is_first=True)
+        untested = await apply_change(bus, change, contents, is_first=True)
         report_trouble(bus, table.name, "")
     known = [answer["newest"].get(table.name, 0.0) for answer in asked.answers.values() if "newest" in answer]
     offers = await make_offers(control, {table.name: min([last, *known])})
@@ -212,7 +212,7 @@ async def apply_draft(control: ControlBus, draft: TableDraft) -> TableOutcome:
         f"{name} has not confirmed the change. It gets the change when it responds again" for name in others.missing
     ]
     warnings += [health.reason for name, health in bus.services.healths.items() if name == f"table.{table.name}"]
-    warnings += await describe_overtaken(control, table.name)
+    warnings += [*untested, *await describe_overtaken(control, table.name)]
     if (await control.query(history.read_newest))[table.name].replaces:
         notes.append(
             "the folder is read-only, so the change is only in the store. To write the file: esb tables export"

@@ -1,4 +1,4 @@
-"""Describes the columns of a table, and checks its cells in an editor's words. The review also runs the loader."""
+"""Describes the columns of a table, and checks its cells in an editor's words. `load_errors` has the rest."""
 
 import re
 from collections import Counter
@@ -22,6 +22,7 @@ from esb.features.tables.conditions import UNKNOWN_CELL, open_reader
 from esb.features.tables.files import encoding_of
 from esb.features.tables.responses import CellProblem, ColumnJson
 from esb.features.tables.table import Row, Table, is_blank, key_columns
+from esb.features.tables.template_columns import explain_template_columns, list_template_choices
 from esb.message.topic_names import TOPIC_PREFIX
 
 MAX_ERRORS: Final = 1000
@@ -71,10 +72,13 @@ def describe_columns(table: Table) -> list[ColumnJson]:
     is_routing = table.kind == "routing"
     about = {name: _describe_type(table, kind) for name, kind in options.get("types", {}).items()}
     about |= _ABOUT.get(table.kind, {})
+    about |= {name: text for name, text in explain_template_columns(table).items() if text}
     about |= {name: _describe_condition_column(table, name) for name in options.get("when", ())}
     if is_routing and "on" in options:
         about["key"] = f"the value of {options['on']}"
-    choices = {"to": _choices(table), "map": list(table.config.named_maps)} if is_routing else {}
+    choices = (
+        {"to": _choices(table), "map": list(table.config.named_maps)} if is_routing else list_template_choices(table)
+    )
     return [
         {
             "name": name,

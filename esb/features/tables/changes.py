@@ -119,11 +119,13 @@ def _at_table(name: str, problem: Problem) -> Problem:
     return replace(problem, file=name, line=None, column=None)
 
 
-async def apply_change(bus: Bus, change: TableChange, contents: bytes, *, is_first: bool = False) -> None:
+async def apply_change(bus: Bus, change: TableChange, contents: bytes, *, is_first: bool = False) -> list[str]:
     """Puts a change of a table into effect, writes its file, and adds it to the history.
 
-    `is_first` means that no worker or node has the change yet, so the logins of its rows may still refuse it. The
-    caller holds `files_lock`. Raises TableConflict, ConfigError, TargetsUnreachable and StoreError.
+    `is_first` means that no worker or node has the change yet, so the logins of its rows may still refuse it. Then it
+    returns a warning for each login that stays untested. The caller holds `files_lock`.
+
+    Raises TableConflict, ConfigError, TargetsUnreachable and StoreError.
     """
     running = bus.config
     _, content = await asyncio.to_thread(unpack_contents, contents)
@@ -132,7 +134,9 @@ async def apply_change(bus: Bus, change: TableChange, contents: bytes, *, is_fir
         raise TableConflict(f"{change.name} was changed meanwhile. Review the draft again")
     if version == change.after:
         async with bus.change_lock:
-            return await _commit(bus, running, running, change, contents)
+            await _commit(bus, running, running, change, contents)
+        return []
+    untested: list[str] = []
     folder = running.data_folder / "tables" / f"{uuid4().hex}-edited"
     trial = bus.parts[CanarySlot].trial
     try:
@@ -141,7 +145,7 @@ async def apply_change(bus: Bus, change: TableChange, contents: bytes, *, is_fir
         await require_rules(bus, change.name, config)
         if is_first:
             await require_safe_rows(bus, config)
-            await try_logins(bus, config)
+            untested = await try_logins(bus, config)
         commit = partial(_commit, bus, running, config, change, contents)
         await switch_config(bus, config, bus.registry, is_from_files=False, commit=commit)
         if trial is not None and trial.state == "undone" and bus.parts[CanarySlot].trial is None:
@@ -149,6 +153,7 @@ async def apply_change(bus: Bus, change: TableChange, contents: bytes, *, is_fir
         await bus.store.write(partial(history.confirm_change, change=change))
     finally:
         await asyncio.to_thread(_prune_snapshots, folder, bus.config)
+    return untested
 
 
 def _prune_snapshots(newest: Path, running: Config) -> None:

@@ -37,7 +37,8 @@ class TableDraft(Struct, frozen=True, kw_only=True):
     """An edit of a table that is not applied yet, with its approval state.
 
     `base` is the version of the table that it changes, `disk` a version of the file that was merged into it.
-    `submitter` is the user who asked to apply it. With `has_failed` it could not be applied at its time.
+    `submitter` is the user who asked to apply it. With `has_failed` it could not be applied at its time. With
+    `needs_loader` the loader has refused its rows before, so each further edit is checked by the loader too.
     """
 
     id: str
@@ -61,6 +62,7 @@ class TableDraft(Struct, frozen=True, kw_only=True):
     has_failed: bool = False
     upload: Upload = ""
     decision: Decision = ""
+    needs_loader: bool = False
 
     @property
     def replaces_file(self) -> bool:
@@ -190,6 +192,20 @@ async def save_draft(
         raise TableConflict(_OUTDATED)
     if content is not None:
         _remember_rows(control, draft, content)
+    return draft
+
+
+async def keep_load_errors(
+    control: ControlBus, table: Table, draft: TableDraft, content: DraftRows, errors: list[CellProblem]
+) -> TableDraft:
+    """Saves the errors that a review has found with the reviewed revision, unless a newer one exists."""
+    if errors == content.errors:
+        return draft
+    draft = replace(draft, error_count=len(errors), needs_loader=True)
+    row = queries.DraftRow(draft.id, "table", draft.revision, msgspec.msgpack.encode(draft))
+    encoded = await asyncio.to_thread(msgspec.msgpack.encode, replace(content, errors=errors))
+    await control.access.commit(lambda transaction: queries.amend_draft(transaction, row, encoded))
+    _LAST_READ.pop(table, None)
     return draft
 
 

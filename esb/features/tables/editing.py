@@ -34,13 +34,14 @@ from esb.features.tables.draft import (
     recall_rows,
     save_draft,
 )
+from esb.features.tables.load_errors import find_load_errors
 from esb.features.tables.merging import merge_rows
 from esb.features.tables.number_marks import with_marks_of_table
 from esb.features.tables.older_versions import read_contents, read_older_rows
 from esb.features.tables.open_edits import read_disk
 from esb.features.tables.readings import cells_of_edits, find_warnings, read_cells
 from esb.features.tables.requests import EditRequest, MergeRequest, UndoRequest
-from esb.features.tables.responses import Edited, RowChange
+from esb.features.tables.responses import CellProblem, Edited, RowChange
 from esb.features.tables.rights import open_table, require_editor
 from esb.features.tables.row_editor import edit_rows
 from esb.features.tables.row_identity import identify_rows
@@ -173,7 +174,7 @@ async def save_rows(
     """Checks and saves the rows of a draft. This ends the draft's submission and approval."""
     if len(content.rows) > MAX_ROWS:
         raise BadRequest(f"a draft has at most {MAX_ROWS:,} rows. Change a larger table in its file")
-    errors = await asyncio.to_thread(check_cells, table, content.rows)
+    errors = await _find_errors(control, table, draft, content.rows)
     changes = await asyncio.to_thread(compare_rows, table, content.base, content.rows)
     note = "" if draft.state == "open" else f"{actor_of(caller)} changed it after it was {draft.state}"
     draft = draft.reopened(note).with_author(actor_of(caller))
@@ -187,6 +188,21 @@ async def save_rows(
         "warnings": warnings,
         "readings": [],
     }
+
+
+async def _find_errors(control: ControlBus, table: Table, draft: TableDraft, rows: Sequence[Row]) -> list[CellProblem]:
+    """Checks the cells. The slower loader is asked too for rows that fill templates, or that it has refused before.
+
+    As in the review, it does not judge a draft that lacks the changes which were applied meanwhile.
+    """
+    errors = await asyncio.to_thread(check_cells, table, rows)
+    if not (table.templates or draft.needs_loader) or draft.base != table.version:
+        return errors
+    loaded = await find_load_errors(control.require_bus(), table, rows)
+    if not errors:
+        return loaded
+    marked = {(item["row"], item["column"]) for item in errors}
+    return errors + [item for item in loaded if item["row"] and (item["row"], item["column"]) not in marked]
 
 
 def based_on(table: Table, base: Sequence[Cells], rows: Sequence[Cells]) -> DraftRows:

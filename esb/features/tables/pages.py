@@ -136,6 +136,15 @@ async def link_tables_of_route(page_request: PageRequest, route: str) -> dict[st
     return {"Tables": page_request.render_section("tables/links.html", tables=names)} if names else {}
 
 
+async def show_row_of_partner(page_request: PageRequest, table: str, name: str) -> RenderedSection:
+    """Renders the row with this name, or nothing if the person may not read its table."""
+    try:
+        found = await page_request.get(show_rows, RowsRequest(table=table, name=name, limit=1))
+    except Refused:
+        return RenderedSection("")
+    return page_request.render_section("tables/partner_row.html", found=found, page_size=ROWS_OF_PAGE)
+
+
 async def list_tables(page_request: PageRequest) -> web.Response:
     tables = sorted(
         (await page_request.get(views.list_tables))["tables"],

@@ -13,9 +13,13 @@ class TableRequest(ActingUser):
 
 
 class RowsRequest(TableRequest, Limited, total=False):
-    """A request for the running rows, or for the rows of a `draft`. Each word of `q` must be in a cell of a row."""
+    """A request for the running rows, or for the rows of a `draft`. Each word of `q` must be in a cell of a row.
+
+    `name` selects the row that has it in the column `name`, such as that of a partner.
+    """
 
     draft: str
+    name: str
     q: str
     offset: int
     only: Literal["changed", "errors"]

@@ -1,10 +1,9 @@
 """The review of a draft: its changed cells, errors and conflicts, and its effect on the last messages."""
 
 import asyncio
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from functools import partial
 from itertools import chain, islice
-from pathlib import Path
 from typing import Final
 
 from esb.admin.api.name_fields import translate_names
@@ -17,29 +16,27 @@ from esb.admin.messages.message_names import name_messages
 from esb.admin.messages.past_configs import running_replanner
 from esb.admin.request_parsing import BadRequest, parse_limit
 from esb.admin.store_access import open_read_access
-from esb.config.tables.misread_cells import MISREAD_CODE
 from esb.dry_run.impact import ImpactComparison, compare_newest
 from esb.dry_run.replan import Replanner
 from esb.engine.store.sqlite.locations import find_stores
-from esb.errors import ConfigError, DecodeError, Problem, counted, with_hint
+from esb.errors import counted
 from esb.features.tables import history
 from esb.features.tables.aftermath import targets_of
 from esb.features.tables.catalog import with_feeding_routes
 from esb.features.tables.cell_checks import check_cells
-from esb.features.tables.conditions import warn_of_unreachable
 from esb.features.tables.conflicts import find_conflicts, is_superseded, version_of_others
 from esb.features.tables.differences import compare_rows
-from esb.features.tables.draft import DraftRows, TableDraft, draft_json, open_draft, read_rows
+from esb.features.tables.draft import DraftRows, TableDraft, draft_json, keep_load_errors, open_draft, read_rows
 from esb.features.tables.held_items import examine_held, has_its_row_now, of_routes
+from esb.features.tables.load_errors import FaultyRows, open_rows, problem_of_table
 from esb.features.tables.open_edits import read_disk
 from esb.features.tables.readings import cells_of_changes, read_cells
 from esb.features.tables.requests import ReviewRequest
 from esb.features.tables.responses import CellProblem, Review, RowChange
 from esb.features.tables.rights import may_name_messages
 from esb.features.tables.slips import find_slips, find_taken_back
-from esb.features.tables.table import Row, Table, is_blank
+from esb.features.tables.table import Table
 from esb.features.tables.template_rows import describe_rows
-from esb.features.tables.trial import open_version
 from esb.features.tables.views import describe_tables
 
 MAX_WARNINGS: Final = 100
@@ -60,7 +57,7 @@ MAX_NAMED: Final = 20
     ask="first",
 )
 async def review_draft(control: ControlBus, request: ReviewRequest) -> Review:
-    """Returns a draft's changes, errors and conflicts, and its effect on recent messages. Nothing is changed."""
+    """Returns a draft's changes, errors and conflicts, and its effect on recent messages. No row is changed."""
     if not 1 <= request.get("last", DEFAULT_LAST) <= 10_000:
         raise BadRequest("last must be 1 to 10000")
     table, draft = await open_draft(control, request, request["draft"])
@@ -84,27 +81,35 @@ async def review_draft(control: ControlBus, request: ReviewRequest) -> Review:
         "can_apply": False,
     }
     if 2 * (removed := draft.counts["removed"]) > len(content.base):
-        review["warnings"].append(_of_table(table, f"{removed:,} of {len(content.base):,} rows are removed"))
+        review["warnings"].append(problem_of_table(table, f"{removed:,} of {len(content.base):,} rows are removed"))
     review["warnings"] += await _find_unmeant(control, table, draft, content, changes)
     if is_superseded(table, await asyncio.to_thread(read_disk, table.config, table.name)):
         text = f"the file still has the rows from before the {table.superseded.cause}. This draft replaces them"
-        review["warnings"].append(_of_table(table, text))
+        review["warnings"].append(problem_of_table(table, text))
     elif not changes and draft.replaces_file and not draft.decision:
-        review["warnings"].append(_of_table(table, "the running rows stay, and replace the other rows in the file"))
+        review["warnings"].append(
+            problem_of_table(table, "the running rows stay, and replace the other rows in the file")
+        )
     if not (changes or draft.replaces_file) or review["errors"] or any(item["blocks"] for item in review["conflicts"]):
         return review
+    return await _test_rows(control, request, table, draft, content, review)
+
+
+async def _test_rows(
+    control: ControlBus, request: ReviewRequest, table: Table, draft: TableDraft, content: DraftRows, review: Review
+) -> Review:
+    """Loads the configuration with the rows, and adds its errors or their effects. The grid gets the errors too."""
     try:
-        data = await asyncio.to_thread(table.write, content.rows)
-    except DecodeError as error:
-        return {**review, "errors": [_of_table(table, str(error))]}
-    try:
-        async with open_version(control.require_bus(), table, data, is_draft=True) as (changed, warnings):
+        async with open_rows(control.require_bus(), table, content.rows) as (changed, warnings):
             await _add_effects(control, request, table, changed, review)
             await _add_template_rows(control, table, changed, review)
-    except ConfigError as error:
-        return {**review, "errors": await asyncio.to_thread(list, _at_cells(table, content.rows, data, error.problems))}
-    review["warnings"].extend(await asyncio.to_thread(list, _at_cells(table, content.rows, data, warnings)))
-    return {**review, "can_apply": not table.read_only}
+        review["warnings"] += warnings
+    except FaultyRows as error:
+        review["errors"] = error.errors
+    draft = await keep_load_errors(control, table, draft, content, review["errors"])
+    review["draft"] = draft_json(request, table, draft)
+    review["can_apply"] = not (review["errors"] or table.read_only)
+    return review
 
 
 async def _find_unmeant(
@@ -114,41 +119,13 @@ async def _find_unmeant(
     may_take_back = draft.upload in ("outdated", "unknown")
     past = await control.query(history.read_changes, table.name, history.MAX_CONTENTS) if may_take_back else []
     found = chain(find_taken_back(table, changes, past), find_slips(table, content, changes))
-    notes = [_of_table(table, _AGE_OF_UPLOAD[draft.upload])] if draft.upload in _AGE_OF_UPLOAD else []
+    notes = [problem_of_table(table, _AGE_OF_UPLOAD[draft.upload])] if draft.upload in _AGE_OF_UPLOAD else []
     return [*notes, *await asyncio.to_thread(list, islice(found, MAX_WARNINGS))]
-
-
-def _of_table(table: Table, text: str) -> CellProblem:
-    return {"table": table.name, "row": 0, "number": 0, "column": "", "text": text}
-
-
-def _at_cells(table: Table, rows: Sequence[Row], data: bytes, problems: Sequence[Problem]) -> Iterator[CellProblem]:
-    """Converts the loader's problems to problems of cells. Warnings about other files are left out."""
-    if not problems:
-        return
-    file = table.read(data)
-    filled = [(id, number) for number, (id, cells) in enumerate(rows, 1) if not is_blank(cells)]
-    by_line = {record.line: (record, *row) for record, row in zip(file.rows, filled, strict=False)}
-    unreachable = {item["row"]: item["text"] for item in warn_of_unreachable(table, rows)}
-    for problem in problems[:100]:
-        found = _of_table(table, with_hint(problem.message, problem.hint))
-        is_own = Path(problem.file or "").name == table.name
-        if is_own and problem.line in by_line:
-            record, id, number = by_line[problem.line]
-            if problem.code == "W350" and id in unreachable:  # the file lacks the blank rows that the grid numbers
-                found["text"] = unreachable[id]
-            columns = {file.position_of(record, at)[1]: name for at, name in enumerate(table.columns)}
-            column = columns.get(problem.column or 0, table.columns[0])
-            if problem.code == MISREAD_CODE:  # the place names the column already
-                found["text"] = found["text"].removeprefix(f"{column}: ")
-            yield {**found, "row": id, "number": number, "column": column}
-        elif is_own or problem.severity == "error":
-            yield found
 
 
 async def _add_template_rows(control: ControlBus, table: Table, changed: Replanner, review: Review) -> None:
     """Tells the approver where the messages of each changed row will go, and how many held ones it releases."""
-    if not any(use.options.get("templates") for use in table.uses):
+    if not table.templates:
         return
     bus = control.require_bus()
     lines = await describe_rows(bus, changed.config)
@@ -156,7 +133,7 @@ async def _add_template_rows(control: ControlBus, table: Table, changed: Replann
     released = [item async for item in examine_held(control, of_routes(table.routes), examine, only_messages=True)]
     if released:
         lines.append(f"{counted(len(released), 'held message', 'held messages')} will be released")
-    review["warnings"] += [_of_table(table, line) for line in lines]
+    review["warnings"] += [problem_of_table(table, line) for line in lines]
 
 
 async def _add_effects(

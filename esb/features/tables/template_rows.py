@@ -50,11 +50,14 @@ def _check_former_names(running: Config, config: Config) -> Iterator[Problem]:
             yield config.locate((*row.place, "was"), Problem("E278", f'was: no row "{row.was}" is renamed', hint))
 
 
-async def try_logins(bus: Bus, config: Config) -> None:
-    """Reads the secrets of changed rows, and tests their logins. Raises ConfigError and TargetsUnreachable."""
+async def try_logins(bus: Bus, config: Config) -> list[str]:
+    """Reads the secrets of changed rows, and tests their logins. Returns a warning for each login that stays untested.
+
+    Raises ConfigError and TargetsUnreachable.
+    """
     running = bus.config
     if not config.row_templates:
-        return
+        return []
     await asyncio.to_thread(require_readable_secrets, running, config, "approve or apply the draft again")
     known = running.written.adapters
     fresh: list[tuple[str, str, ComponentSpec]] = []
@@ -64,8 +67,9 @@ async def try_logins(bus: Bus, config: Config) -> None:
         old = [spec.options for spec in known if spec.place[1] == name and not was_off]
         changed = [spec for spec in parts if spec.options not in old or _list_new_locations(running, config, name)]
         fresh += [(f"{spec.place[0]} {name}", f"{spec.place[0]}.{name}", spec) for spec in changed]
-    await probe_parts(bus.services.for_config(config, bus.registry), fresh)
+    untested = await probe_parts(bus.services.for_config(config, bus.registry), fresh)
     await record_addresses(bus.store, config, bus.registry)
+    return untested
 
 
 def _list_new_locations(running: Config, config: Config, row: str) -> list[str]:

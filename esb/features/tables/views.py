@@ -178,6 +178,9 @@ def _select_rows(content: DraftRows, searched: Table | DraftRows, request: RowsR
     if "only" in request:
         ids = set(content.changed) if request["only"] == "changed" else {error["row"] for error in content.errors}
         found = [at for at in found if content.rows[at][0] in ids]
+    if name := request.get("name"):
+        places = [at for at, column in enumerate(content.columns) if column.casefold() == "name"]
+        found = [at for at in found if any(content.rows[at][1][place].strip() == name for place in places)]
     for word in set(request.get("q", "").casefold().split()):
         texts = searched.search_texts
         found = [at for at in found if word in texts[at]]

@@ -240,6 +240,12 @@ def _leftovers(options: AmqpSource) -> list[Leftover]:
     ]
 
 
+async def _probe(options: AmqpSource, context: Context) -> str:
+    """Only logs in, because the source may still have to declare its queue."""
+    async with open_client(options, context):
+        return f"{options.url} takes connections"
+
+
 SOURCE = Component(
     kind="source",
     name="amqp",
@@ -258,6 +264,7 @@ SOURCE = Component(
     zone_warnings=start_warnings,
     position=describe_position,
     reset_keys=lambda options: {"start": "An offset, a time, earliest or latest."},
+    probe=_probe,
     lag=read_lag,
     answers=True,
     sample=Sample(

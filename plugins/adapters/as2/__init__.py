@@ -41,6 +41,11 @@ async def probe(options: As2Target, context: Context) -> str:
         return await probe_http(options.http_options, context)
 
 
+async def ping(options: As2Target, context: Context) -> tuple[bool, str]:
+    """Proves nothing, because AS2 has no request without a document."""
+    return False, f"{await probe(options, context)}, but only a document shows whether it accepts our certificate"
+
+
 def _check_target_files(options: As2Target, context: Context) -> object:
     find_receipt_url(options, context)
     return check_certificates(options, context)
@@ -138,6 +143,7 @@ TARGET: Final[Component[As2Target]] = Component(
     idempotent="by id",
     responds=lambda options: "no",
     probe=probe,
+    ping=ping,
     check=check_target,
     check_files=_check_target_files,
     check_secret=check_secret,

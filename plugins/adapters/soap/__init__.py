@@ -29,6 +29,12 @@ async def probe(options: SoapTarget, context: Context) -> str:
         return str(await target.http.check_connection())
 
 
+async def ping(options: SoapTarget, context: Context) -> tuple[bool, str]:
+    """Tests the login of HTTP. Many services answer a request without an envelope with a fault: status 500."""
+    async with open_target(options, context) as target:
+        return await target.http.ping(unsupported=(500, 501))
+
+
 def exclusive_names(options: SoapSource) -> list[str]:
     """Returns the operation, path and listener that a source serves, for the check that no other source claims them."""
     operation = "every other operation" if options.operation is None else f"operation {options.operation}"
@@ -120,6 +126,7 @@ TARGET: Final[Component[SoapTarget]] = Component(
     traits=lambda options: ["http", "arranges xml"],
     idempotent="by id",
     probe=probe,
+    ping=ping,
     check=check_target,
     warnings=target_warnings,
     check_files=lambda options, context: received_bodies(prepare(options, context)[0], options),

@@ -22,9 +22,9 @@ def logins(monkeypatch):
 
     async def probe(spec, subject, services):
         tested.append(subject)
-        return "down" not in str(spec.main_value), "refused"
+        return target_probe.ProbeAnswer("fails" if "down" in str(spec.main_value) else "works", "refused")
 
-    monkeypatch.setattr(target_probe, "_probe", probe)
+    monkeypatch.setattr(target_probe, "probe_login", probe)
     return tested
 
 
@@ -128,7 +128,7 @@ async def test_a_row_without_open_messages_is_removed(tmp_path, logins):
 
 @pytest.mark.parametrize(
     ("cells", "text"),
-    [({"was": "gone"}, 'was: no row "gone" is renamed'), ({"host": "other.example"}, "is not in [bus] egress")],
+    [({"was": "gone"}, 'no row "gone" is renamed'), ({"host": "other.example"}, "is not in [bus] egress")],
 )
 async def test_a_draft_takes_no_former_name_of_others_and_no_unlisted_host(tmp_path, cells, text):
     limited = CONFIG.replace("[bus]", '[bus]\negress = ["acme.example", "bolt.example"]')

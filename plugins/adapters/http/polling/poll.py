@@ -16,8 +16,10 @@ lazy from esb_plugins.adapters.http.polling.poll_position import describe_positi
 lazy from esb_plugins.adapters.http.polling.poll_rounds import PollRounds
 lazy from esb_plugins.adapters.http.session import open_session
 lazy from esb_plugins.adapters.http.source_client import SourceClient
+lazy from esb_plugins.adapters.http.target import open_target
+lazy from esb_plugins.adapters.http.target_options import HttpTarget
 
-from esb import Component, Context, Reach, Remote, Sample, Source, Trait
+from esb import Component, Context, Reach, Remote, Sample, Source, Trait, UrlTemplate
 
 
 @asynccontextmanager
@@ -34,6 +36,29 @@ async def open_source(options: HttpPoll, context: Context) -> AsyncIterator[Sour
             address=options.poll, options=options, context=context, own=own, plain=plain, fields=options.secrets
         )
         yield PollRounds(options, context, source_client)
+
+
+async def _ping(options: HttpPoll, context: Context) -> tuple[bool, str]:
+    """Tests the login as that of a target with the same request, so that no item is fetched."""
+    method, _, url = options.poll.partition(" ")
+    request = HttpTarget(
+        http=UrlTemplate(f"{method.upper()} {url}"),
+        headers=options.headers,
+        ca=options.ca,
+        cert=options.cert,
+        key=options.key,
+        proxy=options.proxy,
+        proxy_login=options.proxy_login,
+        cookies=options.cookies,
+    )
+    async with open_target(request, context) as target:
+        target.has_secret_body = bool(options.secrets)
+        return await target.ping()
+
+
+async def _probe(options: HttpPoll, context: Context) -> str:
+    _, description = await _ping(options, context)
+    return description
 
 
 def _describe_position(options: HttpPoll, checkpoint: bytes | None, reset: bytes | None) -> dict[str, str]:
@@ -66,6 +91,8 @@ POLL: Final = Component(
     open=open_source,
     trusted=True,
     traits=lambda options: ["http", "polls", "runs at open", *_repeat_traits(options)],
+    probe=_probe,
+    ping=_ping,
     check=check_options,
     warnings=body_warnings,
     position=_describe_position,

@@ -5,7 +5,7 @@ from esb_plugins.adapters.as2 import mdn
 from support.as2_bus import certificate_of
 from support.as2_partner import as2_partner, document, receipt, secured, signed
 
-from esb.admin.changes.target_probe import probe_target
+from esb.admin.changes.target_probe import probe_login
 from esb.admin.monitoring.health import list_information, list_problems, read_readiness
 from esb.admin.store import message_queries
 from esb.admin.store.route_figures import AcceptedCounter
@@ -93,10 +93,10 @@ async def test_each_bad_late_receipt_is_in_the_status_at_once(words, is_known):
 async def test_the_probe_of_an_approval_refuses_our_own_certificate_as_the_partners():
     async with as2_partner() as partner:
         bus = partner.harness.bus
-        assert (await probe_target(bus.config.targets["bolt"], bus.services))[0]
+        assert (await probe_login(bus.config.targets["bolt"], "target.bolt", bus.services)).verdict == "unproven"
         (bus.config.folder / "certificates/bolt.pem").write_bytes(certificate_of("MILL"))
-        works, text = await probe_target(bus.config.targets["bolt"], bus.services)
-    assert (works, "certificate is our own" in text) == (False, True)
+        answer = await probe_login(bus.config.targets["bolt"], "target.bolt", bus.services)
+    assert (answer.verdict, "certificate is our own" in answer.text) == ("fails", True)
 
 
 async def test_evidence_is_not_counted_as_messages():
