@@ -177,6 +177,8 @@ class ProblemJson(TypedDict):
     messages: NotRequired[list[str]]
     """The IDs of the first messages with a wrong result, of `message_count`."""
     message_count: NotRequired[int]
+    predicate: NotRequired[str]
+    """What has happened to these messages. With their count in all workers and nodes, it replaces the title."""
     awaited: NotRequired[list[TargetName]]
     """The targets whose next answers end the problem."""
     seen: NotRequired[Cursors[str]]

@@ -207,6 +207,7 @@ class Administrator:
         await self.post("/canary/start")
         await self.order()
         await self.post("/canary/promote")
+        await self.post("/canary/write")
         file.write_text(self.new_text())
         await self.apply_files()
 

@@ -24,9 +24,11 @@ from esb.admin.changes.rule_check import require_no_new_breach
 from esb.admin.changes.secret_addresses import RotatedSecrets, find_misdirected, merge_access, record_addresses
 from esb.admin.changes.secret_trial import require_readable_secrets
 from esb.admin.changes.source_moves import describe_source_moves
+from esb.admin.changes.superseded_files import select_superseding
 from esb.admin.changes.target_probe import LookupProbe, probe_new_targets
 from esb.admin.changes.trial_components import require_listed_hosts
 from esb.admin.changes.unapplied_files import log_leftovers, log_start_changes
+from esb.admin.changes.undone_promotion import describe_undone_promotion
 from esb.admin.store import config_history
 from esb.admin.store.config_history import actual_plan, requested_plan
 from esb.config.file_paths import plugins_folder
@@ -75,10 +77,13 @@ RELOAD_BY_BUS = OperatorAction(what="reload", actor="bus", why="written to disk"
 
 
 async def list_risks(bus: Bus, config: Config, registry: Registry) -> list[str]:
-    """Returns the reasons to hold back an automatic reload: tables that lose more than half of their rows, or else
-    recent messages that would fail.
+    """Returns the reasons to hold back an automatic reload: an undone promotion, tables that lose more than half of
+    their rows, or else recent messages that would fail.
     """
     running = bus.config
+    superseding = select_superseding(await bus.store.query(read_history, 10_000))
+    if undone := await bus.store.query(describe_undone_promotion, superseding, running, config, is_rollback=False):
+        return undone
     definition = await bus.store.read(engine_queries.definition, bus.config.hash)
     old = {} if definition is None else decode_companion_files(definition)
     new = await asyncio.to_thread(read_companion_files, config)
@@ -279,7 +284,7 @@ class Rollback(Struct, frozen=True):
 async def list_rollback_warnings(bus: Bus, config: Config, registry: Registry) -> list[str]:
     """Returns the warnings for a rollback to `config`.
 
-    They name broken house rules, lost protection, homes that move, and memory that stays behind.
+    They name an undone promotion, broken house rules, lost protection, homes that move, and memory that stays behind.
     """
     running = bus.config
     verdict = await asyncio.to_thread(check_rules, config, bus.clock.now())
@@ -291,7 +296,9 @@ async def list_rollback_warnings(bus: Bus, config: Config, registry: Registry) -
     of_sources = await asyncio.to_thread(describe_source_moves, running, config, register, registry, is_rollback=True)
     lost += [note for note in of_sources if note["is_serious"]]
     of_features = await asyncio.to_thread(list_feature_warnings, running, config)
+    history = await bus.store.query(read_history, 10_000)
     return [
+        *await bus.store.query(describe_undone_promotion, history, running, config, is_rollback=True),
         *of_features,
         *(problem.message for problem in verdict.errors),
         *(f"route {note['route']} {note['text']}" if note["route"] else note["text"] for note in lost),

@@ -20,6 +20,7 @@ from esb.admin.changes.new_routes import RouteNote, describe_moved_logins, descr
 from esb.admin.changes.plan_basis import PlanBasis
 from esb.admin.changes.source_moves import describe_source_moves
 from esb.admin.changes.trial_components import require_listed_hosts
+from esb.admin.changes.undone_promotion import describe_undone_promotion
 from esb.admin.monitoring.private_folders import describe_new_private_paths
 from esb.admin.serializers import TargetWaiting, WithNext
 from esb.admin.store.config_history import requested_plan, stored_moves
@@ -37,6 +38,7 @@ from esb.dry_run.differences import DifferenceKind
 from esb.dry_run.impact import Impact, compare_stores
 from esb.engine.register.naming import match_offline, match_parts, read_known, with_names
 from esb.engine.staged.topic_subscriptions import subscription_specs
+from esb.engine.store.config_changes import read_history
 from esb.engine.store.outbox.engine_queries import waiting_by_target
 from esb.engine.store.outbox.retarget import count_duplicates
 from esb.engine.store.reader import open_reader, query_store
@@ -222,6 +224,7 @@ def _list_notes(running: PlanBasis, after: Config, registry: Registry, *, is_dra
     of_features = [] if is_draft else list_feature_warnings(before, after)
     known = read_known(after)
     return [
+        *_as_warnings(_list_undone_promotion(before, after)),
         *asyncio.run(describe_new_routes(old, new, registry, is_draft=is_draft)),
         *describe_found_names(before, after, known),
         *describe_source_moves(before, after, match_parts(known, new), registry),
@@ -230,6 +233,16 @@ def _list_notes(running: PlanBasis, after: Config, registry: Registry, *, is_dra
         *describe_lost_protection(*sides),
         *_as_warnings(describe_new_private_paths(before, after)),
     ]
+
+
+def _list_undone_promotion(before: Config, after: Config) -> list[str]:
+    """Asks the first store that knows of a promotion, because all workers have the same history."""
+    for folder in find_stores(after.data_folder).values():
+        with open_reader(folder) as reader:
+            history = reader.query(read_history, 10_000)
+            if warnings := reader.query(describe_undone_promotion, history, before, after, is_rollback=False):
+                return warnings
+    return []
 
 
 def _as_warnings(texts: Iterable[str]) -> list[RouteNote]:

@@ -42,7 +42,7 @@ def _version(content: bytes | None) -> str | None:
 
 async def read_superseded(bus: Bus) -> SupersededFiles:
     """Reads the configurations that were superseded since the files on disk were last applied."""
-    changes = _select_superseding(await bus.store.query(read_history, 10_000))
+    changes = select_superseding(await bus.store.query(read_history, 10_000))
     configs = []
     for name in dict.fromkeys(item.plan.before for item in changes):
         definition = await bus.store.read(engine_queries.definition, name)
@@ -51,7 +51,8 @@ async def read_superseded(bus: Bus) -> SupersededFiles:
     return SupersededFiles(configs, _SUPERSEDING[changes[0].what] if changes else "")
 
 
-def _select_superseding(history: Sequence[RecordedChange]) -> list[RecordedChange]:
+def select_superseding(history: Sequence[RecordedChange]) -> list[RecordedChange]:
+    """The rollbacks and promotions since the files on disk were last applied, the newest first."""
     recent = takewhile(lambda item: item.what in (*_SUPERSEDING, TABLE_CHANGE, LOOKUP_CHANGE), history)
     return [item for item in recent if item.what in _SUPERSEDING]
 

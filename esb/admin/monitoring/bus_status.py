@@ -25,6 +25,8 @@ class CanaryFigures(TypedDict):
     fails: int
     differ: int
     missed: int
+    bypassed: list[TargetName]
+    """The targets that get fewer messages from it."""
 
 
 class ProbeStatus(TypedDict):

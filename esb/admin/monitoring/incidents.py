@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from esb.admin.api.merge_rules import gaps_of
 from esb.admin.api.name_fields import ROUTE_COMPONENTS
-from esb.errors import join_first
+from esb.errors import counted, join_first
 from esb.groups import group_pairs
 from esb.remedies import (
     CHECK,
@@ -264,7 +264,7 @@ def _of_problems(status: BusStatus) -> Iterator[Incident]:
         summary = problem.get("summary", "")
         remedies = problem.get("remedies", ())
         if "title" in problem:
-            title = problem["title"]
+            title = _count_in_title(problem)
             reason = problem["reason"]
             severity = _severity_of(problem["state"])
             reason += _name_messages(problem)
@@ -309,13 +309,19 @@ def _select_acting(remedies: Sequence[Remedy]) -> list[Remedy]:
     return [item for item in remedies if item["endpoint"] or not item["page"]]
 
 
+def _count_in_title(problem: ProblemJson) -> str:
+    if "predicate" not in problem:
+        return problem["title"]
+    return f"{counted(problem['message_count'], 'message')} {problem['predicate']}"
+
+
 def _name_messages(problem: ProblemJson) -> str:
     """Names the messages that a problem affects, as a suffix for its reason.
 
     The suffix is ". It affects 3 messages: ...", or "" if the problem affects fewer than two.
     """
     count = problem.get("message_count", 0)
-    if count < 2:
+    if count < 2 or "messages" not in problem:
         return ""
     more = ", ..." if count > _NAMED_MESSAGES else ""
     return f". It affects {count} messages: {', '.join(problem['messages'][:_NAMED_MESSAGES])}{more}"

@@ -17,11 +17,13 @@ from esb.features.canary.endpoints import (
     CanaryState,
     CanaryStatus,
     NoCanaryStatus,
+    acknowledge_canary,
     canary_status,
     promote_canary,
     start_canary,
     undo_canary,
 )
+from esb.features.canary.report import advise_repair, describe_differences
 
 
 @click.group(epilog="Example: esb canary status")
@@ -33,9 +35,20 @@ def canary() -> None:
 @config_option
 @json_option
 def status(file: Path | None, as_json: bool) -> None:
-    """Show the state of the trial: different results, sent deliveries, and the reason if it was undone."""
+    """Show the state of the trial: different results, what each target has got or lacks, and why it was undone."""
     response = call_api(file, canary_status, local=False)
-    print_with_next(response, as_json, _print_trial)
+    response["next"] = advise_repair(response, response) or response["next"]  # one worker may lack some hashes
+    print_with_next(response, as_json, _print_status)
+
+
+def _print_status(response: CanaryStatus | NoCanaryStatus) -> None:
+    _print_trial(response)
+    print_lines(describe_differences(response["differences"]))
+    print_lines(f"! {text}" for text in describe_differences(response["owed"]))
+    if not response["counted"]:
+        print_line("not all messages are counted yet: repeat this command")
+    if response["promoted"]:
+        print_line("! a canary was promoted, and the files on disk still have the earlier configuration")
 
 
 def _print_trial(response: CanaryStatus | NoCanaryStatus) -> None:
@@ -72,20 +85,24 @@ def _print_trial(response: CanaryStatus | NoCanaryStatus) -> None:
         print_line("the trial is complete, and no limit was exceeded")
 
 
+def _print_decision(response: CanaryState, as_json: bool) -> None:
+    print_response(response, as_json, lambda done: print_line(f"configuration {done['table'][:12]}: {done['state']}"))
+    if response["disk"]:
+        print_line(f"! {response['disk']}", err=True)
+    print_next(response)
+
+
+_why_option = click.option("--why", "--reason", "why", help="The reason, which the audit log records.")
+
+
 def _decision_command(word: str, handler: Handler[Any, CanaryState], example: str, about: str) -> click.Command:
-    """One of the commands `start undo promote`, which differ only in their handler."""
+    """One of the commands `start` and `promote`, which differ only in their handler."""
 
     @config_option
     @json_option
-    @click.option("--why", "--reason", "why", help="The reason, which the audit log records.")
+    @_why_option
     def decide(file: Path | None, as_json: bool, why: str | None, **seen: str | None) -> None:
-        response: CanaryState = call_api(file, handler, {"reason": why, **seen}, local=False)
-        print_response(
-            response, as_json, lambda result: print_line(f"configuration {result['table'][:12]}: {result['state']}")
-        )
-        if response["disk"]:
-            print_line(f"! {response['disk']}", err=True)
-        print_next(response)
+        _print_decision(call_api(file, handler, {"reason": why, **seen}, local=False), as_json)
 
     return click.command(word, help=about, epilog=f"Example: {example}")(decide)
 
@@ -98,14 +115,23 @@ canary.add_command(
         "Start the trial of the file in its present state, also after it was undone.",
     )
 )
-canary.add_command(
-    _decision_command(
-        "undo",
-        undo_canary,
-        'esb canary undo --why "wrong prices"',
-        "End the trial at once: the running configuration handles all messages again.",
-    )
-)
+
+
+@canary.command(epilog='Example: esb canary undo --why "wrong prices"')
+@config_option
+@json_option
+@_why_option
+@click.option("--acknowledge", is_flag=True, help="Only end the problems that ended trials have left. Send nothing.")
+def undo(file: Path | None, as_json: bool, why: str | None, acknowledge: bool) -> None:
+    """End the trial at once: the running configuration handles all messages again."""
+    if acknowledge:
+        response = call_api(file, acknowledge_canary, {"reason": why}, local=False)
+        text = f"{counted(response['messages'], 'message')} acknowledged; nothing was sent"
+        print_with_next(response, as_json, lambda _: print_line(text))
+    else:
+        _print_decision(call_api(file, undo_canary, {"reason": why}, local=False), as_json)
+
+
 _promote = _decision_command(
     "promote", promote_canary, "esb canary promote", "Apply the configuration on trial, exactly as it was tried."
 )

@@ -1,11 +1,13 @@
-"""Endpoints for the canary: its status, and the commands that start, undo and promote it."""
+"""Endpoints for the canary: its status, the decisions about it, and those about what it leaves behind."""
 
 # ruff: noqa: UP037 - a class would load the lazy types of fields without quotes
 
-from collections.abc import Sequence
+import shlex
+from collections.abc import Iterable, Sequence
 from typing import Literal, TypedDict
 
 from msgspec import to_builtins
+from msgspec.structs import replace
 
 from esb.admin.api.merge_rules import Identity, MemberResponse
 from esb.admin.changes.approvals import ChangeState
@@ -13,18 +15,20 @@ from esb.admin.changes.impact_view import ImpactJson, hide_in_impact
 from esb.admin.changes.seen_config import require_seen_config
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints.declarations import NO_PREVIEW, get, post
-from esb.admin.monitoring.bus_status import CanaryFigures
-from esb.admin.request_parsing import parse_action
+from esb.admin.request_parsing import BadRequest, parse_action
 from esb.admin.request_types import Action, ChangeRequest, SwitchRequest, Withholding
-from esb.admin.serializers import ProblemJson, WithNext, format_time
-from esb.engine.bus import Bus
+from esb.admin.serializers import WithNext, format_time
 from esb.features.canary import queries
 from esb.features.canary.control import start
+from esb.features.canary.differences import CountedPeriod, acknowledge, count_periods
 from esb.features.canary.evidence import State
-from esb.features.canary.promotion import promote, promote_proven, running_trial
+from esb.features.canary.periods import count_messages
+from esb.features.canary.promotion import is_promotion_unwritten, promote, promote_proven, running_trial
 from esb.features.canary.queries import TargetMessages
+from esb.features.canary.report import TargetDifference, TrialOutcomes, advise_repair
 from esb.features.canary.slot import CanarySlot
 from esb.features.canary.trial import CanaryTrial
+lazy from esb.features.drafts.applying import write_running
 
 
 class PromoteRequest(ChangeRequest, total=False):
@@ -37,10 +41,37 @@ class PromoteRequest(ChangeRequest, total=False):
     proven: bool
 
 
-class NoCanaryStatus(WithNext):
-    """The status of a bus without a canary trial."""
+class AcknowledgeRequest(Action, total=False):
+    """A request to leave the differences of ended trials as they are. `table` has the hashes of those that the caller
+    has seen, separated by commas."""
+
+    table: str
+
+
+class Acknowledged(WithNext):
+    """The number of messages whose differences are no problem any more."""
+
+    messages: int
+
+
+class WriteRequest(Action, total=False):
+    """A request to write a promoted configuration to disk, if the one with the hash `running` still runs."""
+
+    running: str
+
+
+class WrittenFiles(WithNext):
+    """The files that have got their running contents."""
+
+    files: list[str]
+
+
+class NoCanaryStatus(WithNext, TrialOutcomes):
+    """The status of a bus without a canary trial. `file` and `share` are set if the configuration names a canary."""
 
     state: Literal["none"]
+    file: str
+    share: str
 
 
 class SentMessages(TypedDict):
@@ -52,7 +83,7 @@ class SentMessages(TypedDict):
     again: Identity[str]
 
 
-class CanaryStatus(WithNext):
+class CanaryStatus(WithNext, TrialOutcomes):
     """The state and the results of a canary trial. `table` is the hash of the tried configuration."""
 
     state: "State"
@@ -83,26 +114,43 @@ class CanaryState(WithNext):
 
 
 def prefer_trials(responses: Sequence[MemberResponse]) -> Sequence[MemberResponse]:
-    """Drops the responses of workers and nodes that have no canary trial, unless none of them has one."""
-    others = [item for item in responses if item.status != 200 or item.answer["state"] != "none"]
-    return others if any(item.status == 200 for item in others) else responses
+    """Keeps only the outcomes of workers and nodes that have no canary trial, unless none of them has one."""
+    idle = [item for item in responses if item.status == 200 and item.answer["state"] == "none"]
+    others = [item for item in responses if item not in idle]
+    if not any(item.status == 200 for item in others):
+        return responses
+    return [*others, *map(_without_state, idle)]
 
 
-@get("/canary", payloads="partly", payload_field="details", merge=prefer_trials)
+def _without_state(response: MemberResponse) -> MemberResponse:
+    outcomes = {name: value for name, value in response.answer.items() if name in TrialOutcomes.__required_keys__}
+    return replace(response, answer=outcomes)
+
+
+@get("/canary", payloads="partly", payload_field="details", merge=prefer_trials, is_slow=True)
 async def canary_status(control: ControlBus, request: Withholding) -> CanaryStatus | NoCanaryStatus:
     """The state of the trial: the compared messages, the differences, and the messages sent by the canary's
     configuration."""
     bus = control.require_bus()
+    outcomes = await _read_outcomes(control)
     trial = bus.parts[CanarySlot].trial
     if trial is None:
-        return {"state": "none", "next": "esb plan"}
+        spec = bus.config.bus.canary
+        return {
+            **outcomes,
+            "state": "none",
+            "file": "" if spec is None else spec.config,
+            "share": "" if spec is None else str(spec.share),
+            "next": advise_repair(outcomes, {"state": "none"}) or "esb plan",
+        }
     sent = await control.query(queries.count_sent, trial.row, trial.config.hash)
     impact = trial.evidence.impact
     compared = impact.same + impact.changed
     shown: ImpactJson = to_builtins(impact)
     shown["looked"] = compared
     shown["left_out"] = trial.evidence.left_out
-    return {
+    status: CanaryStatus = {
+        **outcomes,
         "state": trial.state,
         "why": trial.why,
         "file": trial.spec.config,
@@ -117,8 +165,27 @@ async def canary_status(control: ControlBus, request: Withholding) -> CanaryStat
         "missed": trial.evidence.missed,
         "impact": hide_in_impact(shown) if request.get("withhold") else shown,
         "sent": [_sent_row(item, trial) for item in sent],
-        "next": _next_command(bus, trial, sent),
+        "next": _next_command(trial),
     }
+    return {**status, "next": advise_repair(outcomes, status) or status["next"]}
+
+
+async def _read_outcomes(control: ControlBus) -> TrialOutcomes:
+    counted = await count_periods(control, with_running=True)
+    owed = [item for item in counted if item.period.is_owed and count_messages([item.findings])]
+    return {
+        "differences": _list_differences(item for item in counted if not item.period.is_owed),
+        "owed": _list_differences(owed),
+        "owed_tables": sorted({item.period.tried for item in owed}),
+        "owed_since": format_time(min(item.period.since for item in owed)) if owed else None,
+        "counted": all(item.is_complete for item in counted),
+        "promoted": await is_promotion_unwritten(control.require_bus()),
+    }
+
+
+def _list_differences(periods: Iterable[CountedPeriod]) -> list[TargetDifference]:
+    counts = count_messages(item.findings for item in periods)
+    return [{"target": target, "kind": kind, "messages": count} for (kind, target), count in sorted(counts.items())]
 
 
 def _sent_row(item: TargetMessages, trial: CanaryTrial) -> SentMessages:
@@ -130,18 +197,12 @@ def _sent_row(item: TargetMessages, trial: CanaryTrial) -> SentMessages:
     return {"route": item.route, "target": item.target, "messages": item.messages, "again": again}
 
 
-def _next_command(bus: Bus, trial: CanaryTrial, sent: list[TargetMessages]) -> str:
+def _next_command(trial: CanaryTrial) -> str:
     if trial.state == "tried" and not trial.is_signed:
         return f"esb approve {trial.requested_plan.hash[:12]}"
     if trial.state == "tried":
         return "esb canary promote" if trial.is_proven else "esb canary status"
-    if sent:
-        return f"{_sent_row(sent[0], trial)['again']} --diff"
-    return (
-        f"esb messages --config-hash {trial.config.hash[:12]}"
-        if bus.cluster.membership.is_clustered
-        else "esb canary start"
-    )
+    return "esb canary start"
 
 
 @post(
@@ -177,6 +238,7 @@ async def promote_canary(control: ControlBus, request: PromoteRequest) -> Canary
     dry = bool(request.get("dry"))
     if seen := request.get("configuration"):
         require_seen_config(running_trial(bus).config.hash, seen)
+    spec = running_trial(bus).spec
     if request.get("proven"):
         plan = await promote_proven(bus, dry=dry)
     else:
@@ -184,46 +246,31 @@ async def promote_canary(control: ControlBus, request: PromoteRequest) -> Canary
     return {
         **_state_response("promoted", plan.after),
         "disk": bus.parts[ChangeState].files_notice.text,
-        "next": "esb history",
+        "next": "esb plan" if spec.is_config_hash else shlex.join(["mv", spec.config, bus.config.file.name]),
     }
+
+
+@post("/canary/write", seen="running", role="admin", ask="first")
+async def write_promoted(control: ControlBus, request: WriteRequest) -> WrittenFiles:
+    """Writes a promoted configuration to the files on disk, unless somebody has edited them."""
+    bus = control.require_bus()
+    require_seen_config(bus.config.hash, request.get("running"))
+    if not await is_promotion_unwritten(bus):
+        raise BadRequest("the files on disk lack no promotion")
+    return {"files": await write_running(control, parse_action(request, "canary write")), "next": "esb status"}
+
+
+@post("/canary/acknowledge", seen="table")
+async def acknowledge_canary(control: ControlBus, request: AcknowledgeRequest) -> Acknowledged:
+    """Ends the problems of ended trials: their alarm, and what they have kept from a target. Nothing is sent."""
+    hashes = [name for name in request.get("table", "").split(",") if name]
+    action = parse_action(request, "canary acknowledge")
+    count = await acknowledge(control, hashes, action)
+    trial = control.require_bus().parts[CanarySlot].trial
+    if trial is not None and trial.alarm and (count or trial.config.hash.startswith(tuple(hashes) or "")):
+        await trial.end_alarm(action)
+    return {"messages": count, "next": "esb status"}
 
 
 def _state_response(state: str, config_hash: str) -> CanaryState:
     return {"state": state, "table": config_hash, "disk": "", "next": "esb canary status"}
-
-
-async def read_figures(control: ControlBus) -> dict[str, object]:
-    """The state and the figures of the canary; `esb canary status` has the details."""
-    trial = None if control.bus is None else control.bus.parts[CanarySlot].trial
-    if trial is None:
-        return {}
-    counts = trial.evidence.counts
-    figures: CanaryFigures = {
-        "table": trial.config.hash,
-        "state": trial.state,
-        "title": _describe_running(trial),
-        "same": counts["same"],
-        "fails": counts["fails"],
-        "differ": counts["differ"],
-        "missed": counts["missed"],
-    }
-    return {"canary": figures}
-
-
-def _describe_running(trial: CanaryTrial) -> str:
-    """Says which messages the canary gets, or returns "" if it has ended."""
-    if trial.state != "tried":
-        return ""
-    if not trial.is_signed or not trial.spec.share:
-        return f"The canary {trial.spec.config} compares its results, and sends nothing"
-    return f"The canary {trial.spec.config} handles {trial.spec.share} of the messages, so their results may differ"
-
-
-def list_alarms(bus: Bus) -> list[ProblemJson]:
-    """The alarm of a trial that has exceeded a limit."""
-    trial = bus.parts[CanarySlot].trial
-    if trial is None or not trial.alarm:
-        return []
-    title = "A new configuration has failed its trial"
-    command = "esb canary status"
-    return [{"component": "canary", "state": "degraded", "title": title, "reason": trial.alarm, "command": command}]

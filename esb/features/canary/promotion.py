@@ -6,17 +6,16 @@ from functools import partial
 from esb.admin.changes.applying import apply_config
 from esb.admin.changes.approvals import NotApproved, check_approved
 from esb.admin.changes.kept_access import list_access_changes
+from esb.admin.changes.superseded_files import select_superseding
+from esb.config.locations import differs_from_disk
 from esb.engine.bus import Bus
-from esb.engine.store.config_changes import PlannedChange
+from esb.engine.store.config_changes import PlannedChange, read_history
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import ConfigError, EsbError, Problem, describe
 from esb.features.canary.slot import CanarySlot
 from esb.features.canary.trial import CanaryTrial
 
-FILE_PROMOTED = "the configuration on disk is not the running one: {0} was promoted. To make them agree, run mv {0} {1}"
-VERSION_PROMOTED = (
-    "the configuration on disk is not the running one: version {0} was promoted. Change the file, then run esb plan"
-)
+PROMOTED = "the configuration on disk is not the running one: {} was promoted, and is not written to {} yet"
 CANNOT_PROMOTE = "it cannot be promoted"
 PROMOTION_CHECK_S = 5.0
 """Between two checks whether a canary can be promoted."""
@@ -40,7 +39,7 @@ def running_trial(bus: Bus) -> CanaryTrial:
 
 def _require_trial(bus: Bus, trial: CanaryTrial) -> None:
     if running_trial(bus) is not trial:
-        raise NoCanary("another configuration is on trial now. See esb canary status")
+        raise NoCanary("another configuration is on trial now")
 
 
 async def _require_same_access(bus: Bus, trial: CanaryTrial) -> None:
@@ -52,11 +51,8 @@ async def _require_same_access(bus: Bus, trial: CanaryTrial) -> None:
         return
     if names := await asyncio.to_thread(list_access_changes, bus.config, trial.config, bus.registry):
         message = f"{trial.spec.config} would change users, keys or limits of access: {', '.join(names)}"
-        raise ConfigError(
-            Problem(
-                "E292", message, "copy these settings from the running configuration into it, then run esb canary start"
-            )
-        )
+        hint = "copy these settings from the running configuration into it, then start the trial again"
+        raise ConfigError(Problem("E292", message, hint))
 
 
 async def promote(bus: Bus, act: OperatorAction, *, dry: bool = False) -> PlannedChange:
@@ -66,19 +62,27 @@ async def promote(bus: Bus, act: OperatorAction, *, dry: bool = False) -> Planne
     if trial.promoted_by is None and not trial.evidence.total.compared:
         raise NoCanary(
             "no message was compared yet, so there are no trial results. "
-            "Wait for messages, or use esb apply to apply the configuration without a trial"
+            "Wait for messages, or apply the configuration without a trial"
         )
     plan = trial.plan
     await _require_same_access(bus, trial)
     await check_approved(bus, trial.requested_plan, act)
-    remarked = VERSION_PROMOTED if trial.spec.is_config_hash else FILE_PROMOTED
-    notice = remarked.format(trial.spec.config, bus.config.file.name)
+    name = f"version {trial.spec.config}" if trial.spec.is_config_hash else trial.spec.config
+    notice = PROMOTED.format(name, bus.config.file.name)
     await apply_config(
         bus, trial.config, bus.registry, plan, act, notice=notice, check=partial(_require_trial, bus, trial), dry=dry
     )
     if not dry:
         trial.group.promote(act)
     return plan
+
+
+async def is_promotion_unwritten(bus: Bus) -> bool:
+    """Whether the running configuration comes from a promotion, and differs from the files on disk."""
+    changes = select_superseding(await bus.store.query(read_history, 10_000))
+    if not changes or changes[0].what != "promote":
+        return False
+    return await asyncio.to_thread(differs_from_disk, bus.config, bus.registry)
 
 
 async def promote_proven(bus: Bus, *, dry: bool = False) -> PlannedChange:

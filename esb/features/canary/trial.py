@@ -6,10 +6,10 @@ import hashlib
 import logging
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
-from functools import partial
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.admin.store.config_history import actual_plan, requested_plan
 from esb.clock import Clock
@@ -31,6 +31,7 @@ from esb.errors import PLUGIN_ERRORS, EsbError, describe
 from esb.expressions.key_template import KeyTemplate
 from esb.features.canary import queries
 from esb.features.canary.evidence import CanaryEvidence, State, TrialConfigs, TrialRecord, pack
+from esb.features.canary.periods import TrialPeriod, save_period
 from esb.message.message import Message
 from esb.plugin.watchdog import Watchdog
 
@@ -312,11 +313,23 @@ class CanaryTrial:
     def mark_undone(self, act: OperatorAction) -> None:
         """Marks the trial as undone, in memory only.
 
-        When the bus itself ends a trial, status shows an alarm until another configuration or another trial runs.
+        When the bus itself ends a trial, status shows an alarm until another configuration or trial runs, or a person
+        acknowledges it.
         """
-        alarm = f"the trial of {self.spec.config} was undone: {act.why}. See esb canary status"
+        alarm = f"the trial of {self.spec.config} was undone: {act.why}"
         self.alarm = alarm if act.actor == "bus" else ""
         self._end("undone", act.why)
+
+    async def end_alarm(self, act: OperatorAction) -> None:
+        """Ends the alarm of a trial that the bus has undone, because a person has seen it."""
+        data = pack(replace(self.record, alarm=""))
+
+        def write(transaction: Transaction) -> None:
+            log_action(transaction, act, f"canary {self.config.hash}")
+            queries.save_trial(transaction, data)
+
+        await self._store.write(write)
+        self.alarm = ""
 
     def end(self) -> None:
         """Ends a running trial without an alarm, because another configuration runs or another trial begins."""
@@ -336,13 +349,30 @@ class CanaryTrial:
 
         def write(transaction: Transaction) -> None:
             log_action(transaction, act, f"canary {self.config.hash}")
-            queries.save_trial(transaction, data)
+            save(transaction)
 
-        data = pack(self.record)
+        save = self._prepare_saving()
         try:
             await self._store.write(write)
         except EsbError as error:
             log.warning("%s could not be written to the audit log: %s", act.what, describe(error))
+
+    def _prepare_saving(self) -> Callable[[Transaction], None]:
+        """Returns the function that writes the present state of the trial, and its period so far."""
+        data = pack(self.record)
+        period = TrialPeriod(
+            tried=self.config.hash,
+            row=self.row,
+            since=self.began,
+            until=self._clock.now(),
+            is_owed=self.state == "undone",
+        )
+
+        def save(transaction: Transaction) -> None:
+            queries.save_trial(transaction, data)
+            save_period(transaction, period)
+
+        return save
 
     async def _save(self) -> None:
         """Saves the trial's results so far in the store. After an error the next call saves them."""
@@ -350,7 +380,7 @@ class CanaryTrial:
         if self.state != "tried":
             return
         try:
-            await self._store.write(partial(queries.save_trial, data=pack(self.record)))
+            await self._store.write(self._prepare_saving())
         except EsbError as error:
             log.warning("trial results could not be saved yet: %s", describe(error))
 

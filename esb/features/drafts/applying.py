@@ -100,6 +100,19 @@ def _require_writable(folder: Path, names: Iterable[str]) -> None:
             raise DraftOutdated(f"{name} is read-only for the bus. Make this change where the file is deployed from")
 
 
+async def write_running(control: ControlBus, action: OperatorAction) -> list[str]:
+    """Gives the superseded files on disk their running contents, and returns their names. Raises DraftOutdated."""
+    bus = control.require_bus()
+    async with control.edit_lock:
+        disk = await read_disk_state(bus)
+        if disk.edited:
+            raise DraftOutdated(f"somebody has edited {', '.join(disk.edited)} on disk. Nothing was overwritten")
+        _require_writable(bus.config.folder, disk.restored)
+        await control.record_action(action, f"configuration {bus.config.hash}")
+        await _restore(control, disk)
+    return list(disk.restored)
+
+
 async def _restore(control: ControlBus, checked: DiskState) -> None:
     """Takes a rolled-back change out of the files. Raises DraftOutdated if they have changed since the check."""
     if not checked.restored:

@@ -39,7 +39,7 @@ from esb.admin.request_types import (
 )
 from esb.admin.serializers import NodeList
 from esb.features.page.formats import format_count
-from esb.features.page.overview import parse_paging, read_problems_of
+from esb.features.page.overview import parse_paging
 from esb.features.page.page_request import ActionNotice, PageRequest, Refused
 from esb.features.page.rendering import command, url
 from esb.features.page.waiting_update import after_change
@@ -56,13 +56,11 @@ async def show_running(page_request: PageRequest) -> web.Response:
         page_request.call_path(NodeList, "GET", "/nodes"),
         page_request.get(read_status),
     )
-    problems = [item for item in await read_problems_of(page_request, "/ui/config") if item.component == "canary"]
     return page_request.render(
         "config.html",
         config=config,
         changes=history["changes"],
         nodes=nodes["nodes"],
-        problems=problems,
         trial=status.get("canary"),
     )
 

@@ -28,13 +28,12 @@ _CONNECTION_ADVICE: Final = (
     "Check that system. When it works again, each source and target continues with its next attempt."
 )
 _CANARY_ADVICE: Final = (
-    "All messages take the earlier configuration again. Check those that the trial has sent. "
-    "Correct the new configuration, then start another trial."
+    "All messages take the earlier configuration again. Correct the new configuration, then start another trial."
 )
 _PAGES: Final = frozendict(
     table=("Open the configuration", "/ui/config"),
     draft=("Open the drafts", "/ui/drafts"),
-    canary=("Open the configuration", "/ui/config"),
+    canary=("Open the canary", "/ui/canary"),
     approval=("Open the configuration", "/ui/config"),
 )
 _SYSTEM_PAGE: Final = ("Open the system page", "/ui/system")
@@ -191,7 +190,7 @@ def _from_incident(incident: Incident, hit: Sequence[RouteStatus]) -> PageProble
         remedies=incident.remedies,
         code=incident.code,
         page=page,
-        advice=_CANARY_ADVICE if kind == "canary" else "",
+        advice=_CANARY_ADVICE if incident.component == "canary" else "",
     )
 
 

@@ -69,6 +69,11 @@ class AgainSelection(Struct, frozen=True, kw_only=True):
         """The path that its form needs the right for."""
         return DECLARATIONS[self.starter].path
 
+    @property
+    def _has_one_cause(self) -> bool:
+        """Whether the selection itself says what is to be repaired: single messages, or those of a canary."""
+        return "ids" in self.fields or (self.previewer is preview_again and "table" in self.fields)
+
     async def _read(
         self, page_request: PageRequest, times: Mapping[str, str], limit: int, seconds: float, only: str = ""
     ) -> AgainPreview:
@@ -106,7 +111,7 @@ class AgainSelection(Struct, frozen=True, kw_only=True):
             return section(failure=str(error))
         shown_findings = (*found["findings"], *found.get("examples", ()))
         page_request.routes = {item["route"] for item in shown_findings} if self.address == ADDRESS else ()
-        choices = [] if "ids" in self.fields else list_choices(found)
+        choices = [] if self._has_one_cause else list_choices(found)
         return section(
             choices=[(cause, describe_effects(cause), list_examples(found, cause)) for cause in choices],
             earlier=earlier,

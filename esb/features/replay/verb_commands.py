@@ -139,7 +139,7 @@ replay_options = combine_options(
     "--config-hash",
     "table",
     metavar="HASH",
-    help="Only messages that this configuration has processed. `esb history` lists the hashes.",
+    help="Only messages of these configurations, separated by commas. `esb history` lists the hashes.",
 )
 @click.option("--changed", is_flag=True, help="Only deliveries whose content would be different now.")
 @click.option(

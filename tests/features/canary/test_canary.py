@@ -187,7 +187,7 @@ async def test_the_bus_promotes_a_canary_after_its_time_and_never_without_eviden
         task.cancel()
         assert bus.bus.parts[CanarySlot].trial is None
         assert bus.bus.parts[ChangeState].files_notice.text.endswith(
-            "next.toml was promoted. To make them agree, run mv next.toml routes.toml"
+            "next.toml was promoted, and is not written to routes.toml yet"
         )
         await orders(bus, 1)
         assert TWO in bus.targets["erp"].bodies[-1]
@@ -291,7 +291,7 @@ async def test_a_version_that_ran_before_is_tried_by_its_hash_and_promoted(tmp_p
         await promote(bus.bus, OperatorAction(what="promote"))
         assert bus.bus.config.hash == first
         assert bus.bus.parts[ChangeState].files_notice.text.endswith(
-            f"version {first[:12]} was promoted. Change the file, then run esb plan"
+            f"version {first[:12]} was promoted, and is not written to routes.toml yet"
         )
 
 

@@ -178,7 +178,7 @@ async def test_a_failing_target_of_a_step_affects_its_route(tmp_path: Path) -> N
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("component", "path"), [("clock", "/ui/system"), ("canary", "/ui/config")])
+@pytest.mark.parametrize(("component", "path"), [("clock", "/ui/system"), ("canary", "/ui/canary")])
 async def test_the_page_that_a_problem_leads_to_shows_it(tmp_path: Path, component: str, path: str) -> None:
     async with open_bus(tmp_path) as bus:
         bus.harness.bus.services.health(component, "down", "it has gone wrong")
@@ -189,7 +189,7 @@ async def test_the_page_that_a_problem_leads_to_shows_it(tmp_path: Path, compone
 async def test_an_undone_canary_says_in_plain_words_what_to_do(tmp_path: Path) -> None:
     async with open_bus(tmp_path) as bus:
         bus.harness.bus.services.health("canary", "degraded", "it has gone wrong")
-        assert "Correct the new configuration" in await bus.text("/ui/config")
+        assert "Correct the new configuration" in await bus.text("/ui/canary")
 
 
 async def test_no_status_page_looks_healthy_while_the_whole_bus_fails(tmp_path: Path) -> None:

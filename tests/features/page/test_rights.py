@@ -48,7 +48,7 @@ MARK = "Zaunkoenig"
 """Stands in every body, header and answer."""
 ADMIN_ONLY = {
     "/backup", "/drain", "/apply", "/approve", "/reload", "/rollback", "/replan", "/canary/start", "/canary/undo",
-    "/canary/promote", "/nodes/forget", "/nodes/change",
+    "/canary/promote", "/canary/write", "/nodes/forget", "/nodes/change",
 }  # fmt: skip
 USER_OF_ROLE = {"editor": "edda", "viewer": "vera", "operator": "otto"}
 
