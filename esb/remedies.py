@@ -83,7 +83,8 @@ def change_setting(label: str, *place: str) -> Remedy:
     """
     setting = ".".join(place)
     page = _build_address(SETTING_PAGE, {"place": setting})
-    return {"label": label, "command": "esb plan", "page": page, "endpoint": "", "fields": {}, "setting": setting}
+    endpoint = "GET /config/setting"
+    return {"label": label, "command": "esb plan", "page": page, "endpoint": endpoint, "fields": {}, "setting": setting}
 
 
 def format_remedy(remedy: Remedy) -> str:

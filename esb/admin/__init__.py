@@ -6,7 +6,7 @@ from contextlib import AbstractAsyncContextManager
 
 from esb.hooks import hook
 lazy from esb.admin.bus_parts import open_parts
-lazy from esb.admin.changes import config_versions, config_view, plan_process, waiting_update
+lazy from esb.admin.changes import config_versions, config_view, plan_process, setting_places, waiting_update
 lazy from esb.admin.endpoints import Endpoint, list_declared
 lazy from esb.admin.held import dead_letter_commands
 lazy from esb.admin.messages import inject, message_names, message_trace, message_view, playground, search
@@ -45,6 +45,6 @@ def esb_endpoints() -> Sequence[Endpoint]:
         *list_declared(adapter_certificates, audit, health, journal, part_activity, recent_log),
         *list_declared(status, system_view, traffic),
         *list_declared(inject, message_names, message_trace, message_view, playground, search, dead_letter_commands),
-        *list_declared(config_versions, config_view, plan_process, waiting_update),
+        *list_declared(config_versions, config_view, plan_process, setting_places, waiting_update),
         *list_declared(backup, pauses, source_seek, sources, targets, topics),
     ]

@@ -95,7 +95,8 @@ def test_a_target_that_paused_itself_is_shown_so_by_every_command(shop: Shop) ->
     block_until(lambda: shop.output_lines("status")[-1] == f"next: esb held list --target erp {shop.option}")
     (line,) = [line for line in shop.output_lines("status") if line.startswith("! target.erp is ")]
     assert line.startswith("! target.erp is paused by the bus: 3 messages rejected in a row: ")
-    assert "fix the target, then run esb resume target erp" in line
+    assert "fix the target, then resume it" in line
+    assert line.endswith("Resume: esb resume target erp")
     for words in (("waiting", "now", "erp"), ("now", "erp")):
         output = shop.output_lines(*words)
         assert output[0] == "0 deliveries are due now"

@@ -27,7 +27,7 @@ def parse_outputs(text: str) -> Sequence[ReplacementContent]:
     try:
         encoded = _decode_outputs(base64.b64decode(text, validate=True)) if text else []
     except (ValueError, msgspec.DecodeError) as error:
-        raise BadRequest(f"the output is not from esb held replay: {error}") from None
+        raise BadRequest(f"the output is not from a preview of held items: {error}") from None
     return [
         ReplacementContent(NewBody(data=body, size=len(body), media=media), *rest)
         for body, media, *rest in map(astuple, encoded)

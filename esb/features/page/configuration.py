@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, cast
+from urllib.parse import urlencode
 
 from aiohttp import web
 from msgspec.structs import replace
@@ -25,6 +26,7 @@ from esb.admin.changes.config_view import (
 from esb.admin.changes.impact_words import MAX_SHOWN, describe_impact
 from esb.admin.changes.plan_main import PlanErrors
 from esb.admin.changes.plan_process import SignedPlan
+from esb.admin.changes.setting_places import SettingRequest, find_setting
 from esb.admin.monitoring.status import read_status
 from esb.admin.request_parsing import BadRequest, parse_integer
 from esb.admin.request_types import (
@@ -74,6 +76,16 @@ async def show_text(page_request: PageRequest) -> web.Response:
         show_config_text, ConfigTextRequest(filter=wanted, offset=paging.start, limit=paging.size)
     )
     return page_request.render("config_text.html", text=text, wanted=wanted, paging=paging)
+
+
+async def show_setting(page_request: PageRequest) -> web.Response:
+    """Leads to the cell of a setting, or offers a draft of the file that has it."""
+    place = page_request.request.query.get("place", "")
+    found = await page_request.get(find_setting, SettingRequest(place=place))
+    if found["table"]:
+        grid = url("/ui/tables", found["table"], "edit", q=found["row"])
+        return page_request.redirect(f"{grid}#{urlencode({'name': found['row'], 'column': found['column']})}")
+    return page_request.render("setting.html", place=place, found=found)
 
 
 def _move_words(moves: Iterable[str]) -> list[str]:

@@ -116,7 +116,7 @@ class PageServer:
             with suppress(BadRequest):
                 page_request.posted = self._kept.complete(await read_posted(request))
             title = "this form is from before your last sign-in, so nothing was done yet"
-            refused = Refused(status, {**problem, "title": title})
+            refused = Refused(status, {**problem, "title": title, "detail": title})
         response = self._refuse(page_request, refused, may_repeat=is_stale, heading="Not done" if is_stale else "")
         response.text = link_error_codes(response.text or "")
         return response

@@ -78,6 +78,7 @@ PAGES: Final = (
     Page("POST", "/ui/targets/{name}/probe", target.probe),
     Page("GET", "/ui/config", configuration.show_running),
     Page("GET", "/ui/config/text", configuration.show_text),
+    Page("GET", remedies.SETTING_PAGE, configuration.show_setting),
     Page("GET", "/ui/config/plan", configuration.show_plan),
     Page("POST", "/ui/config/apply", configuration.apply),
     Page("POST", "/ui/config/approve", configuration.approve),

@@ -90,7 +90,7 @@ async def show_grid(page_request: PageRequest) -> web.Response:
         return leave_ended_draft(page_request, error)
     table = found["table"]
     if not table["may_edit"]:
-        return page_request.redirect(table_url(page_request))
+        return page_request.redirect(table_url(page_request, q=page_request.request.query.get("q")))
     if found["draft"] is None:
         own = find_own_draft(page_request, table)
         if own:

@@ -77,13 +77,13 @@ DOES = {
                  "esb held list --target erp"),
     "no probe": (row(), Halt("bus", "its plugin has a fault"), "It does not resume by itself", "esb resume target erp"),
     "a stopped bus": (
-        row(), Halt("person", "by hand", stopped=True), "start the bus with esb run. Then: esb resume target erp", "esb run"
+        row(), Halt("person", "by hand", stopped=True), "Start the bus: esb run. Resume: esb resume target erp", "esb run"
     ),
     "a stopped bus, tried": (row(**tried("transient", "D411")), Halt("stopped", ""), "esb run", "esb run"),
     "a retry that is due": (
         row(**{**tried("transient", "D411"), "due": NOW - 1}), None, "nothing to do: the next attempt starts soon", "esb probe erp"
     ),
-    "a retry": (row(**tried("transient", "D411")), None, "esb waiting now erp retries at once", "esb waiting now erp"),
+    "a retry": (row(**tried("transient", "D411")), None, "Retry now: esb waiting now erp", "esb waiting now erp"),
 }  # fmt: skip
 
 

@@ -80,14 +80,14 @@ def test_a_retry_says_what_failed_until_when_it_waits_and_how_to_try_now(hall: H
         (waits,) = hall.waits("away")
         assert "(D411, " in waits["why"]
         assert "onnect" in waits["why"], "the words of the failure, not its code alone"
-        assert waits["do"] == "esb waiting now away retries at once. To test the target, run esb probe away"
+        assert waits["do"] == "Retry now: esb waiting now away. Probe: esb probe away"
         assert datetime.fromisoformat(waits["since"]) <= datetime.now(UTC)
         text = hall.call("waiting").stdout
         assert waits["why"].partition(" (")[0] in text
-        assert "esb waiting now away retries at once" in text
+        assert "Retry now: esb waiting now away" in text
         shown = hall.call("messages", "show", name).stdout
         assert "     waits: " in shown
-        assert "; to do: esb waiting now away retries at once" in shown
+        assert "; to do: Retry now: esb waiting now away" in shown
         status = hall.call("status")
         assert "! target.away fails: D411 " in status.stdout, "from the first failure on"
         assert status.stderr == f"next: esb waiting {hall.option}\n"
@@ -119,7 +119,7 @@ def test_a_pause_and_an_off_target_are_reported_with_their_reason_and_since_when
         assert datetime.fromisoformat(held["until"]) == datetime.fromisoformat(end)
         (shut,) = hall.waits("shut")
         assert shut["why"] == "the target is off in the configuration: moved to another hall"
-        assert shut["do"] == 'remove "off" from [target.shut], then run esb plan'
+        assert shut["do"] == 'Remove "off": edit target.shut.off, then run esb plan'
         text = hall.call("waiting").stdout
         assert "paused: stocktaking" in text
         assert "moved to another hall" in text
@@ -139,7 +139,7 @@ def test_a_stopped_bus_reports_that_it_is_stopped_and_what_failed_before(hall: H
     (held,) = hall.waits("held")
     assert (held["why"], held["do"]) == (
         "paused: stocktaking",
-        "start the bus with esb run. Then: esb resume target held",
+        "Start the bus: esb run. Resume: esb resume target held",
     )
     assert "! target.away fails: D411 " in hall.call("status").stdout
 

@@ -64,7 +64,7 @@ async def problems_of(bus: Harness) -> Any:
 
 
 def name_of(entry: Any) -> str:
-    return str(re.findall(r"esb resume notice (\w+)", entry["reason"])[0])
+    return str(entry["remedies"][-1]["fields"]["name"])
 
 
 async def test_the_problem_names_its_messages_in_a_stopped_and_in_a_restarted_bus(tmp_path: Path) -> None:
@@ -155,7 +155,7 @@ async def test_stored_information_of_an_earlier_release_is_no_problem(tmp_path: 
     async with running(tmp_path) as bus:
         assert await problems_of(bus) == []
         [note] = await notice_information(create_control_bus(bus.bus))
-        assert "esb messages replay --group" in note["reason"]
+        assert note["remedies"][1]["command"].startswith("esb messages replay --group")
 
 
 async def test_the_named_messages_are_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -45,4 +45,9 @@ for (const text of document.querySelectorAll(".text-editor textarea")) {
   });
   text.scrollTop = sessionStorage.getItem(location.pathname) ?? 0;
   if (problems[0]?.dataset.tone === "failing") jump(problems[0].dataset);
+  const [, linked] = location.hash.match(/^#line-(\d+)$/) ?? [];
+  if (linked) {
+    text.focus();
+    jump({ line: linked, column: 1 });
+  }
 }

@@ -57,11 +57,19 @@ class Grid {
     this.show();
     const wanted = this.rows.find((row) => location.hash === `#row-${row.number}`);
     const unfilled = location.hash === "#fill" ? this.rows.at(-1)?.fields.find((field) => !field.value) : undefined;
-    (wanted?.fields[0] ?? this.body.querySelector("[aria-invalid=true]") ?? unfilled)?.focus();
+    (this.findLinkedCell() ?? wanted?.fields[0] ?? this.body.querySelector("[aria-invalid=true]") ?? unfilled)?.focus();
   }
 
   byName(cells) {
     return Object.fromEntries(this.columns.map(({ name }, at) => [name, cells[at]]));
+  }
+
+  // The cell that the link of a remedy names, such as #name=acme&column=off.
+  findLinkedCell() {
+    const link = new URLSearchParams(location.hash.slice(1));
+    const index = (name) => this.columns.findIndex((column) => column.name === name);
+    const row = this.rows.find(({ cells }) => cells[index("name")]?.trim() === link.get("name"));
+    return row?.fields[index(link.get("column"))];
   }
 
   // Drawing
