@@ -33,7 +33,7 @@ EXCEPTIONS = {
     "a part of the text goes into another text": """read_window _parse_quantity SectionReader.quantity
         _check_time_limits check_match _describe _findings _name_error resolve shorten find_suggested_place""",
     "the same words are not shown twice": """_is_repeated _halt_line list_other_titles _is_cause_of _join_rows
-        message.html supersede_failures read_failed_calls with_place
+        supersede_failures read_failed_calls with_place
         UnstoredRequest._supersede_failure _ListWriter._read_bodies _print_dead_letter HoldHints.describe""",
     "adapters report their health as text, and one outage is shown once": "_is_unreachable _root_cause",
     "a stored notice decides on a button, and the text only completes it": "with_source_notices",

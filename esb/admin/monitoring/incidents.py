@@ -16,6 +16,7 @@ from esb.remedies import (
     CHECK,
     PROBE_CONNECTION,
     RESUME,
+    RESUME_BUS,
     SHOW_ACCOUNT,
     SHOW_HELD,
     SHOW_NODES,
@@ -40,7 +41,7 @@ UNSHOWN_INFORMATION: Final = "notices.information"
 """The components of the information that the status has more notices than it shows."""
 STATE_OF_QUEUE: Final = frozendict({"dead": "dead", "parked": "parked", "quarantine": "quarantined"})
 """Kinds of components whose name begins with a route's name."""
-_UNTIL_RESUMED: Final = ". Routes and targets are paused until you run esb resume bus"
+_UNTIL_RESUMED: Final = ". Routes and targets are paused until you resume the bus"
 _UNREACHABLE_CODES: Final = frozenset({"D411", "D412", "D413", "D415", "D481"})
 """Codes of failures that hold for a whole server."""
 _SYSTEM_CODES: Final = frozenset({"D414", "D430", "D431", "D432", "D433", "D474", "D475", "D480", "D487"})
@@ -468,7 +469,8 @@ def _halt_line(target: TargetStatus, halt: HaltJson, problems: Sequence[ProblemJ
         return f"target.{target['name']} is {halt['why']}{when}. To do: {halt['do']}"
     if halt["kind"] == "restore":
         is_reported = any(item["component"] == "restore" for item in problems)
-        return "" if is_reported else f"restore is degraded: {target['paused']}{_UNTIL_RESUMED}"
+        line = f"restore is degraded: {target['paused']}{_UNTIL_RESUMED}"
+        return "" if is_reported else with_commands(line, [RESUME_BUS.of()])
     is_reported = any(item.get("reason") and halt["why"].endswith(item["reason"]) for item in problems)
     return "" if is_reported else f"target.{target['name']} gets nothing: {halt['why']}"
 

@@ -334,7 +334,8 @@ async def test_a_dead_node_and_a_lost_broker_are_one_incident_each() -> None:
 
         async def in_trouble(path: str) -> Any:
             found = await group_reader(bus.bus)(path)
-            halt = {"kind": "broker", "why": "no broker", "do": "", "type": "esb nodes", "since": None, "until": None}
+            halt = {"kind": "broker", "why": "no broker", "type": "esb nodes", "since": None, "until": None}
+            halt |= {"advice": "", "do": "", "remedies": []}
             return found | {
                 "targets": [{**item, "halt": halt} for item in found.get("targets", ())],
                 "problems": [{"component": "node b", "state": "down", "reason": "silent"}],

@@ -444,8 +444,9 @@ async def test_a_run_by_hand_exports_at_once_and_only_once(db: Server, tmp_path:
     async with started(text, tmp_path) as bus:
         await until(lambda: bus.bus.services.checkpoint("route.stock", ""))
         bus.clock.advance(1)
-        with pytest.raises(BadRequest, match="esb sources run stock"):
+        with pytest.raises(BadRequest, match="no position to reset") as refused:
             await reset_source(control(bus), {"name": "stock"})
+        assert refused.value.format_for_terminal().endswith("esb sources run stock")
         await run_source(control(bus), {"name": "stock"})
         await until(lambda: files(tmp_path / "out"))
     async with started(text, tmp_path, bus.clock) as bus:
