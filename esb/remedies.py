@@ -117,6 +117,7 @@ SHOW_WAITING: Final = Action("Open the target", "waiting --target {name}", "/ui/
 SHOW_STATUS: Final = Action("Open the overview", "status", "/")
 SHOW_NOTICES: Final = Action("Show the notices", "status --all", "/")
 SHOW_NODES: Final = Action("Show the nodes", "nodes", "/ui/system", "GET /nodes")
+SHOW_COUNTERS: Final = Action("Show the counters", "counters", "/ui/system", "GET /counters")
 SHOW_PLUGINS: Final = Action("Show the plugins", "plugin list", "/ui/system", "GET /system")
 SHOW_HISTORY: Final = Action("Show the history", "history", "/ui/config", "GET /config")
 READ_MANUAL: Final = Action("Read the manual", "docs {topic}", "/ui/help?q={topic}")

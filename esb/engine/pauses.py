@@ -25,14 +25,15 @@ from esb.engine.store.sqlite.inflight_journal import mark_route
 from esb.engine.store.store import Store
 from esb.errors import Closing, StoreError
 from esb.message.causes import Cause
+from esb.remedies import ACCEPT_TIME, RESUME_BUS, with_commands
 
 LAST_WORDS_FILE = "ended-for"
 """The file in the store's folder that names the target or route for which the watchdog ended the process."""
 
 log = logging.getLogger("esb.runtime")
 
-_UNTIL_RESUMED = "Routes and targets are paused until you run esb resume bus"
-_CONFIRM_CLOCK = "Nothing expires or is deleted for now. If the time is right, run esb resume clock"
+_UNTIL_RESUMED = "Routes and targets are paused until you resume the bus"
+_CONFIRM_CLOCK = "Nothing expires or is deleted for now. If the time is right, accept it"
 BEFORE_ALL = 1.0
 """A time before all others."""
 
@@ -153,7 +154,9 @@ class Pauses:
         """
         if stored.by == restored_copy.RESTORE_ACTOR:
             self._restored.add((stored.scope, stored.name))
-            self._services.health("restore", "degraded", f"{stored.reason}. {_UNTIL_RESUMED}")
+            self._services.health(
+                "restore", "degraded", f"{stored.reason}. {_UNTIL_RESUMED}", remedies=[RESUME_BUS.of()]
+            )
 
     def _pause_lane(self, lane: Lane, stored: StoredPause | GroupNotice, since: float | None = BEFORE_ALL) -> None:
         """Pauses a lane. The time of a pause before a restart is not known, so that no delivery that waited may expire
@@ -299,7 +302,8 @@ class Pauses:
         without a source refuses while the restore pauses anything.
         """
         if ("route", route) in self._restored or (self._restored and not self._config.routes[route].sources):
-            raise Closing(f"route {route} is paused after a restore. It accepts nothing until you run esb resume bus")
+            reason = f"route {route} is paused after a restore. It accepts nothing until you resume the bus"
+            raise Closing(reason).with_remedies(RESUME_BUS.of())
 
     def _resume(self, scope: str, name: str, *, by: str, pause_store: PauseStore) -> object:
         write = pause_store.clear_pause(scope, name, by=by)
@@ -401,8 +405,10 @@ class Pauses:
             await self._store.pauses.clear_pause("clock", "", by="bus")
             self.clock_problem = ""
         if self.clock_problem:
-            log.error("the clock %s while the bus was stopped. %s", self.clock_problem, _CONFIRM_CLOCK)
-            self._services.health("clock", "degraded", f"{self.clock_problem}. {_CONFIRM_CLOCK}")
+            remedies = [ACCEPT_TIME.of()]
+            advice = with_commands(_CONFIRM_CLOCK, remedies)
+            log.error("the clock %s while the bus was stopped. %s", self.clock_problem, advice)
+            self._services.health("clock", "degraded", f"{self.clock_problem}. {_CONFIRM_CLOCK}", remedies=remedies)
         self._suspend_expiry()
 
     def _suspend_expiry(self) -> None:

@@ -18,8 +18,12 @@ from esb.network.tls import Tls
 from esb.plugin.context import Context
 from esb.plugin.declarations.reach import Reach
 from esb.plugin.declarations.remote import Remote
+from esb.remedies import Action
 
 _DEFAULT_FOLDER: Final = "maps/registry"
+
+_REGISTER: Final = Action("Register the schemas", "schemas --register")
+_FETCH: Final = Action("Fetch the schemas", "schemas")
 
 
 class RegistryOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
@@ -149,7 +153,7 @@ class RegistryFraming[T]:
             number = ask(subject, schema).id
         except NotRegistered as error:
             if not is_preview:
-                raise NotRegistered(f"{error}. Register it with esb schemas --register") from error
+                raise NotRegistered(f"{error}. Register it first").with_remedies(_REGISTER.of()) from error
             number = 0
         return b"\0" + number.to_bytes(4, "big")
 
@@ -171,8 +175,8 @@ class RegistryFraming[T]:
         try:
             return self._prepare(SchemaFiles(self._context.resource).read(name, self._kind))
         except (OptionError, FileNotFoundError) as error:
-            message = f"there is no {name} for schema {number}. Run esb schemas to fetch it"
-            raise DecodeError(message, code="M390", offset=1) from error
+            message = f"there is no {name} for schema {number}. Fetch it from the registry"
+            raise DecodeError(message, code="M390", offset=1).with_remedies(_FETCH.of()) from error
         except ValueError as error:
             raise DecodeError(f"{name}: {error}", code="M390", offset=1) from error
 

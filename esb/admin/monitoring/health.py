@@ -5,7 +5,6 @@ from collections.abc import Iterator, Sequence
 from typing import Final, Literal, TypedDict
 
 from esb.admin.api.merge_rules import MemberResponse
-from esb.admin.api.name_fields import show_source
 from esb.admin.changes.approvals import ChangeState
 from esb.admin.changes.unapplied_files import describe_unapplied
 from esb.admin.control_bus import ControlBus
@@ -13,6 +12,7 @@ from esb.admin.endpoints import scopes
 from esb.admin.endpoints.declarations import get
 from esb.admin.held.troubles import describe_code
 from esb.admin.monitoring.client_certificates import certificate_information, certificate_problems
+from esb.admin.monitoring.code_remedies import DOUBTED_POSITION_CODES, list_code_remedies
 from esb.admin.monitoring.concurrency_limits import ConcurrencyLimits
 from esb.admin.monitoring.crash_problems import list_crash_problems
 from esb.admin.monitoring.notice_entries import notice_information, notice_problems
@@ -36,11 +36,9 @@ from esb.engine.planner_pool.processes import ProcessPool
 from esb.errors import counted
 from esb.hooks import call_hook
 from esb.plugin.targets import Occupied
-from esb.remedies import PLAN, READ_MANUAL, RESET_SOURCE, SHOW_WAITING, TRACE_MESSAGE, first_command
+from esb.remedies import PLAN, READ_MANUAL, SHOW_WAITING, TRACE_MESSAGE, first_command
 
-_DOUBTED_COLUMN: Final = "D544"
-_DOUBTED_STREAM: Final = "D552"
-DOUBT_CODES: Final = ("D541", "D543", _DOUBTED_COLUMN, _DOUBTED_STREAM)
+DOUBT_CODES: Final = ("D541", "D543", *DOUBTED_POSITION_CODES)
 """A source suspects that it would miss items. Another node or a restart would have the same doubt."""
 
 
@@ -114,15 +112,15 @@ def _component_problems(control: ControlBus) -> list[ProblemJson]:
     ]
     paused = {source.name for source in control.bus.inbound.sources if source.pause_reason is not None}
     for problem in problems:
-        if remedies := healths[problem["component"]].remedies:
-            problem["remedies"] = list(remedies)
-        if code := healths[problem["component"]].code:
-            problem["code"] = code
-            position_key = _find_position_key(control, problem["component"], code)
-            if position_key:
-                problem["position_key"] = position_key
-                source = show_source(control.names, problem["component"]).removeprefix("route.")
-                problem["remedies"] = [RESET_SOURCE.of(name=source, key=position_key)]
+        health = healths[problem["component"]]
+        if health.code:
+            problem["code"] = health.code
+        position_key = _find_position_key(control, problem["component"], health.code)
+        if position_key:
+            problem["position_key"] = position_key
+        shown = control.names.shown_part(problem["component"])
+        if remedies := [*health.remedies, *list_code_remedies(shown, health.code, position_key)]:
+            problem["remedies"] = remedies
         if problem["component"] in paused:
             problem["paused"] = True
     if control.bus.store.refusal:
@@ -134,12 +132,10 @@ def _find_position_key(control: ControlBus, component: str, code: str) -> str:
     """Returns the key to give to `esb sources reset --set`, for a problem whose code says that a source's read position
     may be wrong; "" for other problems.
     """
-    if code == _DOUBTED_STREAM:
-        return "start"
-    if code != _DOUBTED_COLUMN:
+    if code not in DOUBTED_POSITION_CODES:
         return ""
-    options = next((spec.options for name, _, spec in sources_of(control.config) if name == component), None)
-    return str(getattr(options, "growing", None) or "")
+    specs = (spec for name, _, spec in sources_of(control.config) if name == component)
+    return next((key for spec in specs for key in spec.reset_keys), "")
 
 
 async def list_problems(control: ControlBus) -> list[ProblemJson]:

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from esb.admin.api.merge_rules import gaps_of
 from esb.admin.api.name_fields import ROUTE_COMPONENTS
+from esb.admin.monitoring.code_remedies import list_code_remedies
 from esb.errors import counted, join_first
 from esb.groups import group_pairs
 from esb.remedies import (
@@ -243,7 +244,10 @@ def _of_connection(connection: ConnectionStatus, failures: Sequence[Incident], s
         component,
         title,
         reason,
-        [PROBE_CONNECTION.of(name=name, subject=component if is_also_target else name)],
+        [
+            PROBE_CONNECTION.of(name=name, subject=component if is_also_target else name),
+            *list_code_remedies(component, failures[0].code),
+        ],
         min((item.since for item in failures if item.since), default=None),
         f"{title}: {reason}. It affects {join_first(parts, _NAMED_PARTS)}",
         parts=parts,
@@ -432,15 +436,15 @@ def list_target_incidents(target: TargetStatus, problems: Sequence[ProblemJson] 
     elif halt is not None and halt["kind"] != "stopped":
         title = f"Target {name} gets nothing"
         line = _halt_line(target, halt, problems)
-        yield Incident("failing", component, title, halt["why"], halt["remedies"], halt["since"], line, code=code)
+        remedies = [*halt["remedies"], *list_code_remedies(component, code)]
+        yield Incident("failing", component, title, halt["why"], remedies, halt["since"], line, code=code)
     if error := target.get("failing"):
         retrying = f". Deliveries that wait for a retry: {target['retrying']}" if target.get("retrying") else ""
         severity: Severity = "attention" if target.get("works") else "failing"
         what = "works, but earlier deliveries have failed" if target.get("works") else "fails"
         line = f"{component} {what}: {error}{retrying}"
-        yield Incident(
-            severity, component, f"Target {name} {what}", error, [SHOW_WAITING.of(name=name)], line=line, code=code
-        )
+        remedies = [SHOW_WAITING.of(name=name), *list_code_remedies(component, code)]
+        yield Incident(severity, component, f"Target {name} {what}", error, remedies, line=line, code=code)
     yield from list_held_incidents("target", target)
 
 

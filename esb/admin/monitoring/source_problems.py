@@ -13,7 +13,7 @@ from esb.engine.bus import Bus
 from esb.engine.ingress.source_runner import sources_of
 from esb.engine.ingress.stored_problems import StoredProblem, read_problems
 from esb.network.callers.gate import RefusedCall
-from esb.remedies import ACKNOWLEDGE, READ_MANUAL, Remedy
+from esb.remedies import ACKNOWLEDGE, READ_MANUAL, RESET_SOURCE, Remedy
 
 MAX_PER_SOURCE: Final = 10
 TAKEOVER_S: Final = 60.0
@@ -37,14 +37,16 @@ async def with_source_notices(control: ControlBus, problems: list[ProblemJson]) 
     for notice in await control.query(read_problems):
         for problem in problems:
             is_its_health = problem["component"] == notice.source and "title" not in problem
-            if is_its_health and notice.state == "down" and notice.reason in problem["reason"]:
-                problem["remedies"] = [*problem.get("remedies", ()), *_list_acknowledgements(notice)]
+            if is_its_health and notice.state == "down" and notice.key in problem["reason"]:
+                problem["remedies"] = [*problem.get("remedies", ()), *_list_remedies(control, notice)]
     return problems
 
 
-def _list_acknowledgements(item: StoredProblem) -> list[Remedy]:
-    """The remedy that dismisses a stored problem, if its key marks it as a notice."""
+def _list_remedies(control: ControlBus, item: StoredProblem) -> list[Remedy]:
+    """The remedy that ends a stored problem, if the first word of its key names one."""
     kind, _, name = item.key.partition(" ")
+    if kind == "reset":
+        return [RESET_SOURCE.of(name=control.names.shown_part(item.source).removeprefix("route."), key="NAME")]
     return [ACKNOWLEDGE.of(name=name)] if kind == "notice" else []
 
 
@@ -132,7 +134,7 @@ async def _read_entries(control: ControlBus, *, needs_person: bool) -> list[tupl
                 "component": item.source,
                 "title": f"Route {control.names.shown('route', routes[item.source, item.adapter])} {item.title}",
                 "reason": mask.text(item.reason) + (f" (and {more} more)" if more else ""),
-                "remedies": [READ_MANUAL.of(topic="troubleshooting"), *_list_acknowledgements(item)],
+                "remedies": [READ_MANUAL.of(topic="troubleshooting"), *_list_remedies(control, item)],
             }
             entries.append((item, entry))
     return entries

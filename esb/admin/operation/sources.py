@@ -81,7 +81,7 @@ async def list_sources(control: ControlBus, request: Withholding) -> SourceList:
                     "position": position,
                     "running_at": position if source in running else "",
                     "stored_offsets": offsets,
-                    "reset_keys": _list_reset_keys(spec),
+                    "reset_keys": spec.reset_keys,
                     "can_restart": await _can_restart(control, name, spec),
                 }
             )
@@ -96,11 +96,6 @@ async def _read_position(control: ControlBus, name: str, spec: SourceSpec) -> st
         return f"the position of its last reset no longer fits its options: {error}"
 
 
-def _list_reset_keys(spec: SourceSpec) -> dict[str, str]:
-    reset_keys = spec.component.reset_keys
-    return {} if reset_keys is None else dict(reset_keys(spec.options))
-
-
 async def _can_restart(control: ControlBus, name: str, spec: SourceSpec) -> bool:
     """Whether a reset without values takes the source back to its start."""
     if spec.component.position is None or "runs at reset" in spec.traits:
@@ -113,7 +108,7 @@ async def _can_restart(control: ControlBus, name: str, spec: SourceSpec) -> bool
 
 async def can_reset(control: ControlBus, name: str, spec: SourceSpec) -> bool:
     """Whether the source with this stored name has a position that a reset can change."""
-    if spec.component.position is not None and _list_reset_keys(spec):
+    if spec.component.position is not None and spec.reset_keys:
         return bool(await _read_position(control, name, spec))
     return await _can_restart(control, name, spec)
 

@@ -210,6 +210,12 @@ class SourceSpec(ComponentSpec, frozen=True, kw_only=True, dict=True):
         return tuple(policies)
 
     @property
+    def reset_keys(self) -> dict[str, str]:
+        """The names of the values that a reset of its position takes, each with its explanation."""
+        list_keys = self.component.reset_keys
+        return {} if list_keys is None else dict(list_keys(self.options))
+
+    @property
     def has_lag(self) -> bool:
         """Whether the source can ask its broker for its lag."""
         knows = self.component.knows_lag

@@ -140,7 +140,7 @@ class MountGuard(Mounts):
             return
         reason = printable(
             f"{Unmounted.code} the share is not mounted at {folder}. Mount it. If the folder has moved for good, "
-            f"accept that with esb resume {' '.join(self.owner)}"
+            "accept it where it is now"
         )
         if folder not in self._known.list_folders(self._component):
             self._note(folder, before)  # the accepted move of another component must not count for this one

@@ -20,7 +20,7 @@ def explain_forecast(config: Config, forecast: Forecast) -> str:
         sentences.append("If this change only undoes the one that has paused the route, nothing is read again.")
     if forecast.reads_again:
         route = config.names.shown("route", forecast.source.route)
-        sentences.append(f"To let it read, type: esb resume route {route}")
+        sentences.append(f"To let it read, resume route {route}.")
     return " ".join(sentences)
 
 
@@ -43,7 +43,7 @@ def _list_sentences(config: Config, forecast: Forecast) -> Iterator[str]:
             yield "In that case, add the new source first, and remove the old one in a second change."
         case "void position":
             yield f"the saved position of source {name} does not fit its new settings."
-            yield f"It reads nothing until you set a position with `esb sources reset {name}`."
+            yield "It reads nothing until you reset the source to a new position."
         case "other folder":
             yield f"source {name} reads another folder, {_show_address(config, forecast.source)}."
             yield "The files there are read as new, even if they are copies of files that it has sent."
@@ -78,6 +78,6 @@ def _explain_takeover(config: Config, forecast: Forecast) -> Iterator[str]:
         yield f'To continue there, write was = "{former_route}" in [route.{route}].'
     elif config.routes[other.route].was == route:
         yield f'The line was = "{route}" in [route.{former_route}] moves the position, and does not copy it.'
-        yield f"If {former_route} is a copy, apply the change without that line, or undo it with `esb rollback`."
+        yield f"If {former_route} is a copy, apply the change without that line, or roll it back."
     elif source.spec.component.position is not None:
-        yield f"To continue there, set the position with `esb sources reset {name}`."
+        yield f"To continue there, reset source {name} to that position."

@@ -15,6 +15,7 @@ from esb.admin.store.message_queries import HeldQueue
 from esb.admin.store_access import Query
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite import cursor_table
+from esb.remedies import TEST_CHANNEL
 
 _SOURCE = "alert incidents"
 
@@ -216,9 +217,8 @@ async def channel_problems(control: ControlBus) -> list[ProblemJson]:
         {
             "component": f"notify.{name}",
             "state": "down",
-            "reason": (
-                f"a notification was not sent and is tried again: {error}. Test the channel with esb alerts test {name}"
-            ),
+            "reason": f"a notification was not sent and is tried again: {error}",
+            "remedies": [TEST_CHANNEL.of(name=name)],
         }
         for name, error in sorted(errors.items())
     ]

@@ -15,6 +15,7 @@ from esb.config.toml.diagnostics import suggest_word
 from esb.engine.ingress.source_runner import sources_of
 from esb.errors import with_hint
 from esb.features.cluster.status import find_membership, find_node, list_homes
+from esb.remedies import FORGET_NODE
 lazy from esb.features.cluster.losses import describe_loss
 lazy from esb.features.cluster.nodes.member_list import GroupMember
 lazy from esb.features.cluster.nodes.membership import Membership
@@ -22,6 +23,9 @@ lazy from esb.features.cluster.rabbitmq.interfaces import MarkUnavailable
 
 _BROKER_AWAY = "unknown: the broker is not available"
 _NOT_CONNECTED_YET = "not known yet: the broker was not available, or this node has just started"
+_FORGET_UNHEARD = msgspec.structs.replace(
+    FORGET_NODE, label="Forget it anyway", command=f"{FORGET_NODE.command} --though-it-may-live"
+)
 
 
 class ForgetNodeRequest(Named, Action, total=False):
@@ -141,10 +145,8 @@ def _find_absent(peers: Membership, request: ForgetNodeRequest) -> GroupMember:
     if not absent:
         raise BadRequest(f"node {name} is running: stop it first")
     if peers.state_of(absent[0]) == "unknown" and not request.get("unheard"):
-        raise NodeStateUnknown(
-            f"the state of node {name} is {_unknown_reason(peers)}. It may still be running. "
-            "To remove it anyway, add --though-it-may-live"
-        )
+        reason = f"the state of node {name} is {_unknown_reason(peers)}. It may still be running"
+        raise NodeStateUnknown(reason).with_remedies(_FORGET_UNHEARD.of(name=name))
     return absent[0]
 
 

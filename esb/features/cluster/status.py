@@ -12,6 +12,7 @@ from esb.engine.store.notice_table import read_summary_mark
 from esb.errors import counted
 from esb.features.cluster.store import deposits
 from esb.message.part_names import Names
+from esb.remedies import ACKNOWLEDGE, FORGET_NODE, SHOW_NODES, change_setting
 lazy from esb.admin.monitoring.bus_status import NodeStatus
 lazy from esb.features.cluster.inbox.inboxes import Inboxes
 lazy from esb.features.cluster.losses import read_losses
@@ -38,11 +39,18 @@ def dead_node_problems(bus: Bus) -> list[ProblemJson]:
     that merged responses have one problem."""
     if (peers := find_membership(bus)) is None:
         return []
-    reason = (
-        "the node does not respond and was not stopped. Start it or its standby. esb nodes shows when it was last seen"
-    )
-    reasons = {peers.member_list.display_name(item): reason for item in peers.silent_members} | peers.refused_members
-    return [{"component": f"node {name}", "state": "down", "reason": text} for name, text in reasons.items()]
+    reason = "the node does not respond and was not stopped. Start it or its standby"
+    silent = [peers.member_list.display_name(item) for item in peers.silent_members]
+    reasons = dict.fromkeys(silent, reason) | peers.refused_members
+    return [
+        {
+            "component": f"node {name}",
+            "state": "down",
+            "reason": text,
+            "remedies": [SHOW_NODES.of(), FORGET_NODE.of(name=name)] if name in silent else [SHOW_NODES.of()],
+        }
+        for name, text in reasons.items()
+    ]
 
 
 async def list_homes(bus: Bus | None, *, only_down: bool = False) -> list[HomeJson]:
@@ -96,15 +104,12 @@ def _lost_deposits(loss: deposits.LostMessages, node: str, names: Names, seen: s
     route = names.shown("route", loss.route)
     period = f"from {format_time(loss.first_at)} to {format_time(loss.last_at)}"
     messages = f"{counted(loss.count, 'message')} of route {route}, which node {node} accepted {period}"
-    acknowledge = f"esb resume notice {deposits.name_notice(loss.route)}"
-    summary = f"the broker has lost {messages}. Ask the senders to send again"
     return {
         "component": f"inbox.{loss.route}",
         "state": "degraded",
         "title": f"Route {route} has lost messages that waited for its home",
-        "reason": f"{summary}. To acknowledge: {acknowledge}",
-        "summary": summary,
-        "command": acknowledge,
+        "reason": f"the broker has lost {messages}. Ask the senders to send again",
+        "remedies": [ACKNOWLEDGE.of(name=deposits.name_notice(loss.route))],
         "cause": str(loss.last_at),
         "seen": seen,
     }
@@ -141,20 +146,22 @@ async def _list_absent_homes(bus: Bus, names: Names) -> list[ProblemJson]:
         if node.homes.stores_all(route):
             problems.append(problem)
         elif inbox is not None and inbox.is_needed:
-            cure = f"Start it, or free the home with esb nodes forget {home['node']}"
+            cure = "Start it, or forget the node to free the home"
             problem["reason"] = f"requests with an Idempotency-Key need node {home['node']}. {cure}"
+            problem["remedies"] = [SHOW_NODES.of(), FORGET_NODE.of(name=home["node"])]
             problems.append(problem)
     return problems
 
 
 def _absent_home(home: HomeJson, names: Names) -> ProblemJson:
     waiting = counted(home["waiting"], "message waits", "messages wait") if home["waiting"] else "new messages wait"
+    route = names.shown("route", home["routes"][0])
     return {
         "component": f"home.{home['routes'][0]}",
         "state": "down",
         "title": f"The home of {names.join_routes(home['routes'])} is down",
-        "reason": f'{waiting} for node {home["node"]}. Start it, or move the home with node = "NAME" in the source',
-        "command": "esb nodes",
+        "reason": f"{waiting} for node {home['node']}. Start it, or name another node in the source",
+        "remedies": [SHOW_NODES.of(), change_setting("Move the home", "route", route, "from", "node")],
     }
 
 

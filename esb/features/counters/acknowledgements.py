@@ -13,9 +13,11 @@ from esb.engine.store.outbox.transaction import Transaction
 from esb.features.counters import awaited
 from esb.features.counters.awaited import AwaitedDocument
 from esb.redaction import printable
+from esb.remedies import CLOSE_INTERCHANGE, Action
 
 MAX_PROBLEMS: Final = 20
 """Interchanges that the status names. It counts the older ones."""
+_LIST: Final = Action("List the interchanges", "acks", "/")
 
 
 class AcksRequest(Limited, total=False):
@@ -87,7 +89,7 @@ async def close_acknowledgements(control: ControlBus, request: CloseAcksRequest)
     target = request.get("target")
     action = parse_action(request, "close")
     if not ids and target is None:
-        raise BadRequest("name the ids that esb acks shows, or a target")
+        raise BadRequest("name the ids of interchanges, or a target").with_remedies(_LIST.of())
 
     def close(transaction: Transaction) -> int:
         titles = awaited.close(transaction, ids, target)
@@ -97,7 +99,7 @@ async def close_acknowledgements(control: ControlBus, request: CloseAcksRequest)
 
     count = await control.access.commit(close)
     if not count:
-        raise NotFound("no such interchange is open. See esb acks")
+        raise NotFound("no such interchange is open").with_remedies(_LIST.of())
     return {"closed": count, "next": "esb acks"}
 
 
@@ -107,8 +109,9 @@ async def acknowledgement_problems(control: ControlBus) -> list[ProblemJson]:
     problems = [_problem(item) for item in found]
     if total > len(found):
         title = f"Older interchanges that are refused or not acknowledged: {total - len(found)}"
+        reason = "they are shown when you have closed the newer ones"
         problems.append(
-            {"component": "acks", "state": "degraded", "reason": "see esb acks", "title": title, "command": "esb acks"}
+            {"component": "acks", "state": "degraded", "reason": reason, "title": title, "remedies": [_LIST.of()]}
         )
     return problems
 
@@ -123,5 +126,6 @@ def _problem(item: AwaitedDocument) -> ProblemJson:
         "state": "degraded",
         "reason": printable(reason),
         "title": printable(f"{item.title[:1].upper()}{item.title[1:]} ({messages}) {what}"),
-        "command": "esb acks",
+        "command": _LIST.of()["command"],
+        "remedies": [CLOSE_INTERCHANGE.of(name=item.id)],
     }

@@ -17,6 +17,7 @@ from esb.features.counters import numbers
 from esb.features.counters.acknowledgements import acknowledgement_problems
 from esb.features.counters.numbers import MAX_NAME_CHARS, MAX_NUMBER
 from esb.features.counters.owner import CounterClient
+from esb.remedies import CONFIRM_COUNTERS, SHOW_COUNTERS, SHOW_NODES
 
 
 class SetCounterRequest(ActionWithReason):
@@ -114,7 +115,7 @@ async def _require_owner(control: ControlBus) -> None:
     except EsbError as error:
         raise NotFound(f"the counters are not available: {error}") from error
     if not is_here:
-        raise NotFound("the worker or node that has the counters does not respond. See esb nodes")
+        raise NotFound("the worker or node that has the counters does not respond").with_remedies(SHOW_NODES.of())
 
 
 async def _retry_waiting(control: ControlBus) -> None:
@@ -138,6 +139,6 @@ async def _counter_problems(control: ControlBus) -> list[ProblemJson]:
             "state": "down",
             "reason": stopped[0].doubt,
             "title": f"Counters that give no number until you set or confirm them: {len(stopped)}",
-            "command": "esb counters",
+            "remedies": [SHOW_COUNTERS.of(), CONFIRM_COUNTERS.of()],
         }
     ]

@@ -25,6 +25,7 @@ from esb.features.cluster.rabbitmq.connect import CONNECTION_ERRORS, raise_if_ca
 from esb.features.cluster.rabbitmq.topology import Topology
 from esb.features.counters import numbers
 from esb.features.counters.requests import CounterReply, CounterRequest, Merge, serve
+from esb.remedies import FORGET_NODE
 
 log = logging.getLogger("esb.cluster")
 
@@ -88,8 +89,10 @@ class NodeOwner:
         except Disconnected as error:
             raise Busy("the broker is not available") from error
         except TimeoutError:
-            hint = f"Start it or its standby, or run esb nodes forget {name} if it will never come back"
-            raise Busy(f"node {name} has them and does not respond. {hint}") from None
+            hint = "Start it or its standby, or forget the node if it will never come back"
+            raise Busy(f"node {name} has them and does not respond. {hint}").with_remedies(
+                FORGET_NODE.of(name=name)
+            ) from None
         finally:
             del self._pending[call.id]
 

@@ -95,7 +95,7 @@ def _count(transaction: Transaction, tickets: Sequence[bytes], counters: Sequenc
     given = numbers.find_given(transaction, tickets, counters)
     if given is None:
         if (stopped := numbers.find_stopped(transaction, counters)) is not None:
-            return CounterReply(refusal=f"the counters wait for an operator: {stopped.doubt}. See esb counters")
+            return CounterReply(refusal=f"the counters wait for an operator: {stopped.doubt}")
         given = numbers.count(transaction, counters)
     numbers.save_given(transaction, tickets, counters, given)
     return CounterReply(numbers=given)

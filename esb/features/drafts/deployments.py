@@ -8,6 +8,7 @@ import logging
 import secrets
 from contextlib import suppress
 from functools import partial
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -22,8 +23,11 @@ from esb.features.drafts.checking import find_hidden, with_line_ends
 from esb.features.drafts.disk_state import read_disk_state
 from esb.features.drafts.draft import ConfigDraft, read_all, read_unclosed, save_draft
 from esb.features.drafts.editing import merge_lines
+from esb.remedies import Action
 
 log = logging.getLogger("esb.config")
+
+_OPEN_DRAFT: Final = Action("Open the draft", "page", "/ui/drafts/{id}", "POST /drafts/apply")
 
 
 class DeploymentWatch:
@@ -125,8 +129,8 @@ async def list_problems(control: ControlBus) -> list[ProblemJson]:
             "component": f"draft.{draft.id}",
             "state": "degraded",
             "title": f"A deployment lacks edits of {draft.file}",
-            "reason": f"a draft {draft.reason}. Apply it under Drafts, or discard it to accept the deployed file",
-            "command": "esb page",
+            "reason": f"a draft {draft.reason}. Apply it, or discard it to accept the deployed file",
+            "remedies": [_OPEN_DRAFT.of(id=draft.id)],
         }
         for draft in await read_all(control)
         if draft.restores

@@ -2,7 +2,7 @@
 
 import asyncio
 from base64 import b64encode
-from typing import NotRequired, TypedDict
+from typing import Final, NotRequired, TypedDict
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints.declarations import get
@@ -11,6 +11,9 @@ from esb.admin.request_types import ActingUser
 from esb.admin.store import message_queries
 from esb.engine.store.evidence import BATCH_FIELD, EVIDENCE_KEY, NAME_FIELD
 from esb.engine.store.journeys import read_journey
+from esb.remedies import Action
+
+_UNMASK: Final = Action("Give a reason", "evidence {id} FOLDER --unmask --why REASON", "/ui/messages/{id}#evidence")
 
 
 class EvidenceRequest(ActingUser):
@@ -46,7 +49,8 @@ async def read_evidence(control: ControlBus, request: EvidenceRequest) -> Eviden
     if pieces and control.config.hidden_fields:
         redactor = await control.redactor(request, f"message {request['id']}")  # type: ignore[arg-type]
         if not redactor.unmasked:
-            raise BadRequest("signed bytes cannot be masked, and may have hidden values. Add --unmask --why REASON")
+            reason = "signed bytes cannot be masked, and may have hidden values. Give a reason to see them"
+            raise BadRequest(reason).with_remedies(_UNMASK.of(id=request["id"]))
     files: list[EvidenceFile] = []
     for piece in reversed(pieces):
         journey = await control.access.query(read_journey, piece.uid)

@@ -10,6 +10,7 @@ from esb.admin.serializers import ProblemJson
 from esb.engine.bus import Bus
 from esb.features.policy.policy_file import POLICY_NAME, has_policy
 from esb.features.policy.verdict import check_policy
+from esb.remedies import CHECK
 
 MAX_PROBLEMS: Final = 10
 VALID_S: Final = 60
@@ -41,7 +42,7 @@ async def list_breaches(control: ControlBus) -> list[ProblemJson]:
                     "state": "degraded",
                     "title": f"The configuration does not pass {POLICY_NAME}",
                     "reason": item.message,
-                    "command": "esb check",
+                    "remedies": [CHECK.of()],
                 }
                 for item in errors
             ],

@@ -7,6 +7,7 @@ from typing import Final, TypedDict
 
 from msgspec.structs import replace
 
+from esb import remedies
 from esb.admin.access.own_entries import of_routes
 from esb.admin.access.path_keys import hide_unknown_keys, read_known_names
 from esb.admin.access.route_scope import Fields, Limit, RouteScope
@@ -30,6 +31,8 @@ from esb.message.source_names import source_name, source_number
 
 DEFAULT_DAYS: Final = 7
 _RULE_PREFIX: Final = "/"
+
+_SHOW_QUALITY: Final = remedies.Action("Open the route", "quality", "/ui/routes/{name}")
 
 
 class QualityRequest(TypedDict, total=False):
@@ -152,6 +155,11 @@ async def list_drift(control: ControlBus) -> list[RouteDrift]:
     ]
 
 
+def _list_remedies(control: ControlBus, route: str) -> list[remedies.Remedy]:
+    name = control.names.shown("route", route)
+    return [_SHOW_QUALITY.of(name=name), remedies.ACCEPT_DRIFT.of(name=name)]
+
+
 async def drift_problems(control: ControlBus) -> list[ProblemJson]:
     """Routes whose messages differ from the usual ones in their volume or a used field. The bus stays ready."""
     drift = await control.query(field_profile.read_news)
@@ -159,8 +167,9 @@ async def drift_problems(control: ControlBus) -> list[ProblemJson]:
         {
             "component": f"drift.{route}",
             "state": "degraded",
-            "reason": f"{news}. See esb quality",
+            "reason": news,
             "summary": news,
+            "remedies": _list_remedies(control, route),
             "seen": await _read_seen(control, baseline),
         }
         for route, baseline in drift.items()
@@ -175,7 +184,7 @@ async def drift_information(control: ControlBus) -> list[InformationJson]:
             "component": f"drift.{route}",
             "title": f"Fields that route {control.names.shown('route', route)} does not use have changed",
             "reason": "; ".join(news),
-            "command": "esb quality",
+            "remedies": _list_remedies(control, route),
             "seen": await _read_seen(control, baseline),
         }
         for route, baseline in (await control.query(field_profile.read_news)).items()

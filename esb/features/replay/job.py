@@ -43,6 +43,7 @@ from esb.features.replay.step_outcomes import POLL_S, StepOutcomes
 from esb.features.replay.trials import RepeatFilter, count_marks, parse_through, read_reached, targets_of
 from esb.features.replay.turns import Turns
 from esb.groups import group_by
+from esb.remedies import PLAN
 
 log = logging.getLogger("esb.admin")
 
@@ -72,7 +73,7 @@ async def open_planning(control: ControlBus, request: Mapping[str, Any]) -> Asyn
         async with control.past_configs.open_config(applied) as config:
             yield Planning(config, bus.registry, command=command_of(request))
     elif len(plan) < 8:
-        raise PlanOutdated(f"there is no plan {plan}. To make one, run esb plan")
+        raise PlanOutdated(f"there is no plan {plan}").with_remedies(PLAN.of())
     else:
         yield Planning(*await load_planned(bus, plan, {}), command=command_of(request))
 
@@ -130,7 +131,7 @@ class ReplayJob(ABC):
             end = Ended("halted", describe(error))
         end.note = end.note or self._describe_end()
         if dropped := self._outcomes.dropped:
-            note = f"{len(dropped)} not sent but dropped or expired: esb trace {dropped[0]}"
+            note = f"{len(dropped)} not sent but dropped or expired, such as {dropped[0]}"
             end.note = f"{end.note}; {note}" if end.note else note
         save_end = partial(records.end_run, name=self._name, phase=end.phase, note=end.note)
         while True:

@@ -7,6 +7,7 @@ import math
 import shlex
 import sqlite3
 from collections.abc import Sequence
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -26,6 +27,11 @@ from esb.engine.store.outbox.rows import keyed_rows, unpack_keys
 from esb.engine.store.sqlite.uid_index import find_row
 from esb.features.replay.records import MAX_RECORDED_IDS, ReplayRun, read_runs
 from esb.message.part_names import Names
+from esb.remedies import Action
+
+_FINISH: Final = Action("Finish it", page="/ui/replays/{name}")
+_STOP: Final = Action("Leave the rest unsent", "replays stop {name}", "/ui/replays/{name}")
+_REPEAT: Final = "to finish it, repeat it with all its IDs"
 
 
 async def list_problems(control: ControlBus) -> list[ProblemJson]:
@@ -36,14 +42,15 @@ async def list_problems(control: ControlBus) -> list[ProblemJson]:
     problems: list[ProblemJson] = []
     for run in await control.query(read_runs):
         if await is_unfinished(control, run):
-            advice = await control.query(_describe_finishing, run, await control.redactor({}, ""), control.names)
+            finishing = await control.query(_describe_finishing, run, await control.redactor({}, ""), control.names)
             problems.append(
                 {
                     "component": f"replay.{run.name}",
                     "state": "degraded",
                     "title": f"Replay {run.name} was interrupted",
-                    "reason": f"to finish it: {advice}. To leave the rest unsent: esb replays stop {run.name}",
+                    "reason": "finish it, or stop it to leave the rest unsent" if finishing else _REPEAT,
                     "command": f"esb replays show {run.name}",
+                    "remedies": [{**_FINISH.of(name=run.name), "command": finishing}, _STOP.of(name=run.name)],
                 }
             )
     return problems
@@ -65,9 +72,10 @@ def _has_held_items(db: sqlite3.Connection, run: ReplayRun) -> bool:
 
 
 def _describe_finishing(db: sqlite3.Connection, run: ReplayRun, redactor: Redactor, names: Names) -> str:
+    """Returns the command that finishes a replay; "" if it had more IDs than are recorded."""
     selection = {**run.selection, **run.period}
     if "lookup" not in selection and len(selection.get("ids", ())) == MAX_RECORDED_IDS:
-        return "repeat its command, with all its IDs"
+        return ""
     command = read_command(db, replace(run, selection=selection), redactor, names)
     return f"{command} --first-time" if run.kind == "delivered" and not run.sends_only_changes else command
 

@@ -14,6 +14,7 @@ from esb.engine.store.outbox.accounting import hour_of
 from esb.engine.store.retention import count_used_bytes, default_space_bytes
 from esb.engine.store.space_limit import STORED_SINCE, RouteSize, estimate_size
 from esb.engine.store.sqlite.selects import select_value
+from esb.remedies import READ_MANUAL, change_setting
 lazy from esb.admin.control_bus import ControlBus
 lazy from esb.admin.serializers import ProblemJson
 
@@ -100,7 +101,10 @@ def _describe(config: Config, needs: Mapping[str, float], space: int) -> Problem
         "title": f"The store is too small for {owner}",
         "reason": f"{owner} will fill `retain.space` ({_rounded(space)}) before `{key}` ends. It needs about"
         f" {_rounded(needs[name])}, and all routes together {_rounded(sum(needs.values()))}. {remedy}",
-        "command": "esb docs retention",
+        "remedies": [
+            READ_MANUAL.of(topic="retention"),
+            change_setting("Raise the space", "defaults", "retain", "space"),
+        ],
     }
 
 

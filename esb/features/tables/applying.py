@@ -214,9 +214,7 @@ async def apply_draft(control: ControlBus, draft: TableDraft) -> TableOutcome:
     warnings += [health.reason for name, health in bus.services.healths.items() if name == f"table.{table.name}"]
     warnings += [*untested, *await describe_overtaken(control, table.name)]
     if (await control.query(history.read_newest))[table.name].replaces:
-        notes.append(
-            "the folder is read-only, so the change is only in the store. To write the file: esb tables export"
-        )
+        notes.append("the folder is read-only, so the change is only in the store until an admin exports the table")
     return {
         "state": "applied",
         "table": table.name,

@@ -2,10 +2,10 @@
 
 import asyncio
 import logging
-import shlex
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
@@ -35,8 +35,16 @@ from esb.features.tables.open_edits import (
 )
 from esb.features.tables.row_edits import Key, Restored, RowEdit, key_of_cells, key_of_edit, list_edits, name_cells
 from esb.features.tables.table import Table, TableFile
+from esb.remedies import Action
 
 log = logging.getLogger("esb.config")
+
+_HISTORY_PAGE: Final = "/ui/tables/{name}/history"
+_DECISIONS: Final = (
+    Action("Show the edits", "tables history {name}", _HISTORY_PAGE),
+    Action("Restore the edits", "tables restore {name}", _HISTORY_PAGE, "POST /tables/restore"),
+    Action("Accept the file", "tables accept {name}", _HISTORY_PAGE, "POST /tables/accept"),
+)
 
 
 async def notice_deployments(control: ControlBus) -> None:
@@ -184,14 +192,14 @@ def _read_undecided(config: Config) -> dict[str, OpenEdits]:
 
 async def list_problems(control: ControlBus) -> list[ProblemJson]:
     """Returns a problem for the status for each table whose deployed file lacks edits."""
-    advice = "Restore the edits (esb tables restore), or accept the file (esb tables accept)"
+    advice = "Restore the edits, or accept the file"
     return [
         {
             "component": f"deployment.{name}",
             "state": "degraded",
             "title": f"A deployment lacks edits of {name}",
             "reason": f"{describe_deployment(known)}. {advice}",
-            "command": shlex.join(["esb", "tables", "history", name]),
+            "remedies": [action.of(name=name) for action in _DECISIONS],
         }
         for name, known in (await read_undecided(control)).items()
     ]

@@ -44,7 +44,7 @@ log = logging.getLogger("esb.admin")
 
 CHANGE_TIMEOUT_S: Final = 40.0
 """The time that a worker has to respond to a change."""
-_MADE_BY_OTHERS: Final = ". The others have made the change, so see esb history before you repeat it"
+_MADE_BY_OTHERS: Final = ". The others have made the change, so check the history before you repeat it"
 _METRIC_LINE: Final = re.compile(r"([a-zA-Z_:][\w:]*)(\{(.*)\})? (\S+.*)")
 
 

@@ -233,7 +233,7 @@ def _leftovers(options: AmqpSource) -> list[Leftover]:
         f"{queue} stays bound and goes on filling. If nobody else reads it, delete it with rabbitmqctl delete_queue"
     )
     bound = [f'{queue} stays bound to "{options.exchange}" with "{key}"' for key in options.bindings]
-    effect = ", so these messages still arrive. Unbind it at the broker (esb docs amqp)"
+    effect = ", so these messages still arrive. Unbind it at the broker"
     return [
         Leftover(server, (queue,), queue_notice),
         *(Leftover(server, (queue, text), text + effect) for text in bound),

@@ -121,7 +121,7 @@ def _apply_reset(memory: Memory, reset: Reset, memories: Mapping[str, Memory]) -
         start = reset.values["start"] if len(reset.values) == 1 else ""
         _parse_reset(start)
     except KeyError, ValueError:
-        raise ValueError('a stream needs --set start=VALUE, with "earliest", "latest", an offset or a time') from None
+        raise ValueError('a stream needs a value for start: "earliest", "latest", an offset or a time') from None
     return Memory(reset.at / 1000, memory.generation + 1, reset=reset.id, start=start)
 
 
@@ -289,12 +289,11 @@ class Stream:
         operator goes on.
         """
         memory = self._memory
-        name = self._context.name.removeprefix("route.")
         when = f" at {datetime.fromtimestamp(memory.read_at, UTC):%Y-%m-%dT%H:%M:%SZ}" if memory.read_at else ""
         return (
             f"D552 the stream was left at offset {position}{when}, but {doubt.reason}. It has lost messages, or was "
-            f"made again. Nothing is read until you say where to go on: `esb sources reset {name} --set start=VALUE`, "
-            'with an offset, a time, "latest", or "earliest" for all messages'
+            "made again. Nothing is read until you reset the source. Its start can be "
+            'an offset, a time, "latest", or "earliest" for all messages'
         )
 
     async def _examine(self, position: int) -> Verdict:

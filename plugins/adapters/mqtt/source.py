@@ -461,7 +461,7 @@ def _leftovers(options: MqttSource) -> list[Leftover]:
     found = [Leftover(server, (session,), note)]
     for name in options.filters:
         note = f'the subscription to "{name}" stays in {session}, unless the same source connects from the same node'
-        found.append(Leftover(server, (session, name), f"{note} (esb docs mqtt)", ends_by_checkpoint=True))
+        found.append(Leftover(server, (session, name), note, ends_by_checkpoint=True))
     return found
 
 

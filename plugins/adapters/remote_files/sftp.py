@@ -388,6 +388,6 @@ async def _connect(
             algorithms = others if others != algorithms else []
     raise Unavailable(
         f"the host key of {address.server} is not known. If the owner of the server confirms it, "
-        f'write host_key = "{unknown[0].get_fingerprint()}"',
+        f"change host_key to {unknown[0].get_fingerprint()}",
         code="D474",
     )

@@ -32,5 +32,5 @@ async def _probe_parameters(options: SqlTarget, context: Context, database: Data
         return "connected"
     return (
         f"connected; esb cannot learn the type for {', '.join(fields)}, so the database may round or cut "
-        "a value unnoticed. See esb docs sql"
+        "a value unnoticed"
     )

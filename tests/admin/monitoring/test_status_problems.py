@@ -117,7 +117,7 @@ def test_a_restore_is_explained_once(tmp_path: Path) -> None:
         running = new.call("status").stdout
     for text in (running, new.call("status").stdout):
         assert text.count("may be repeated") == 1
-        assert "paused until you run esb resume bus" in text
+        assert "paused until you resume the bus. Resume the bus: esb resume bus" in text
         assert text.count("after the restore") == 4
 
 

@@ -204,7 +204,7 @@ async def test_one_command_discards_all_held_messages_of_a_crash(spool, tmp_path
     async with spool.bus(tmp_path) as harness:
         await spool.play(f"{' '.join(orders)} | {'* '.join(orders)}*")
         [group] = (await admin(harness, "/held/{kind}", kind="held"))["groups"]
-        assert "esb held discard --group" in group["reason"]
+        assert "discard them all" in group["reason"]
         await admin(harness, "/held/{kind}/discard", kind="held", group=group["group"], reason="published once")
     assert spool.result == (" ".join(sorted(orders)), 0)
 

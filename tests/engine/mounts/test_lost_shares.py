@@ -119,7 +119,7 @@ async def until_one_waits(bus: Bus) -> None:
         return bool(await bus.store.read(lambda db: db.execute(query).fetchall()))
 
     await until(waits)
-    await until(lambda: "esb resume target out" in reason(bus, "target.out"))
+    await until(lambda: "accept it where it is now" in reason(bus, "target.out"))
 
 
 @pytest.mark.slow
@@ -162,7 +162,7 @@ async def test_a_deleted_folder_is_created_again_and_a_move_is_accepted_for_good
         await bus.pauses.resume("target", "out")
         put(tmp_path / "drop", "c")
         await until_one_waits(bus)
-        assert await list_buttons(bus) == {"/ui/problems/target-folder?name=out"}
+        assert "/ui/problems/target-folder?name=out" in await list_buttons(bus)
         await bus.pauses.resume("target", "out")
         await until(lambda: share.content() == ["c"] and not reason(bus, "target.out"))
     async with file_bus(tmp_path, config(ON_SHARE)):
@@ -195,7 +195,7 @@ async def test_a_source_misses_its_share_after_a_restart(tmp_path: Path, share: 
         await until((tmp_path / "out/a.txt").exists)
     share.unmount()
     async with file_bus(tmp_path, text) as bus:
-        await until(lambda: "esb resume route files" in reason(bus, "route.files"))
+        await until(lambda: "accept it where it is now" in reason(bus, "route.files"))
         assert not list(share.point.iterdir())
         assert await list_buttons(bus) == {"/ui/problems/route-folder?name=files"}
         await bus.pauses.resume("route", "files")

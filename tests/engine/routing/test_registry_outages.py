@@ -164,7 +164,7 @@ async def test_a_schema_is_not_registered_unasked_and_is_found_in_a_read_only_re
     registry: ScriptedRegistry,
 ) -> None:
     async with open_harness(config('{ read = "json" }', writing(registry)), files=FILES) as bus:
-        with pytest.raises(NotReady, match="esb schemas --register"):
+        with pytest.raises(NotReady, match="Register it first"):
             await bus.send("orders", '{"city": "Ulm"}')
         assert registry.schemas == {}
         registry.is_read_only = True

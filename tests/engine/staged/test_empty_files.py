@@ -69,7 +69,7 @@ async def test_an_operator_accepts_files_without_rows_once(tmp_path, split, stat
     async with open_shop(tmp_path, split=split) as harness:
         await night(harness, ROWS)
         held = await night(harness, HEADER)
-        assert "--rule has_rows" in held["reason"]
+        assert "send this one anyway" in held["reason"]
         await call(harness, "POST", "/waive", ids=[held["id"]], rule="has_rows", reason="it lists only changes")
         await harness.settled()
         assert (await call(harness, "GET", "/messages/{id}", id=held["id"]))["state"] == state

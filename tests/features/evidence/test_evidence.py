@@ -23,7 +23,7 @@ async def test_evidence_needs_unmask_where_fields_are_hidden():
     async with as2_partner(head='bus.hide = ["iban"]\n') as partner:
         await partner.send(secured(b'{"iban": "DE02"}'))
         [uid] = [row.uid for row in await partner.stored() if row.made == "source"]
-        with pytest.raises(BadRequest, match="--unmask"):
+        with pytest.raises(BadRequest, match="Give a reason"):
             await partner.evidence(uid)
         assert b"DE02" in (await partner.evidence(uid, unmask="a dispute"))[0][1]
 

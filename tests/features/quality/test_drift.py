@@ -110,9 +110,7 @@ async def test_drift_is_in_status_until_an_operator_agrees_also_after_a_restart_
         [reported] = (await score_routes(control, {}))["drift"]
         assert (reported["name"], [new["name"] for new in reported["news"]]) == ("orders", ["body.colour is new"])
         problems = (await read_status(control, {}))["problems"]
-        assert ("drift.orders", "body.colour is new. See esb quality") in [
-            (item["component"], item["reason"]) for item in problems
-        ]
+        assert ("drift.orders", "body.colour is new") in [(item["component"], item["reason"]) for item in problems]
         kept = await bus.bus.store.sources.checkpoint("drift.orders")
         assert kept is not None
         assert not any(word in kept for word in (b"paid", b"red", b"order 1"))

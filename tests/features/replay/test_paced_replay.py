@@ -26,6 +26,7 @@ from esb.config.loader import load
 from esb.features.replay.again.handlers import process_again
 from esb.features.replay.handlers import preview_replay, show_replay, start_replay, stop_replay
 from esb.plugin.registry import load_plugins
+from esb.remedies import with_commands
 from esb.testing.harness import Harness, open_config_harness, write_config
 
 CONFIG = """
@@ -70,7 +71,8 @@ class Operator:
         return await self.advance_until(lambda run: run["phase"] != "running", name)
 
     async def list_unfinished(self) -> list[str]:
-        return [it["reason"] for it in await list_problems(self.control) if it["component"].startswith("replay.")]
+        problems = [it for it in await list_problems(self.control) if it["component"].startswith("replay.")]
+        return [with_commands(it["reason"], it["remedies"]) for it in problems]
 
     @property
     def arrived(self) -> list[int]:
@@ -297,4 +299,4 @@ async def test_a_message_that_ends_as_a_duplicate_has_not_arrived(tmp_path: Path
         operator = Operator(operator.harness)
         await operator.start(kind="quarantine")
         run = await operator.end()
-        assert (run["succeeded"], run["note"]) == (0, f"1 not sent but dropped or expired: esb trace {held.id}")
+        assert (run["succeeded"], run["note"]) == (0, f"1 not sent but dropped or expired, such as {held.id}")

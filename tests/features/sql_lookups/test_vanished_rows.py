@@ -101,7 +101,7 @@ async def test_the_status_reports_vanished_rows_until_they_return_or_are_accepte
             return not await problems()
 
         [problem] = await until(problems)
-        assert "esb resume lookup products" in problem.reason and count_rows(bus.config) == 10
+        assert "esb resume lookup products" in problem.line and count_rows(bus.config) == 10
         [button] = problem.remedies
         assert (button["label"], button["page"]) == ("Accept the new rows…", "/ui/problems/lookup?name=products")
         await asyncio.to_thread(stock, tmp_path, 10)

@@ -67,7 +67,7 @@ async def test_a_change_in_a_read_only_folder_lives_in_the_store_until_it_is_exp
     file = tmp_path / "lookups/plants.csv"
     async with open_table_bus(tmp_path) as tables:
         await tables.change(code="B", plant="Hof")
-        assert "esb tables export" in (await tables.change(code="B", plant="Ulm"))["notes"][0]
+        assert "exports the table" in (await tables.change(code="B", plant="Ulm"))["notes"][0]
         assert file.read_bytes() == PLANTS and not differs_from_disk(tables.bus.config, tables.bus.registry)
         (tmp_path / "routes.toml").write_text(CONFIG + "# newer\n")
         await config_versions.reload(tables.bus)

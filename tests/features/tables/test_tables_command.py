@@ -100,7 +100,7 @@ async def test_export_writes_a_change_of_a_read_only_folder_and_overwrites_no_ot
 
     def change_and_export(bus: CommandBus) -> None:
         draft = draft_of(bus, "edit partners.csv key=acme to=wms")
-        assert "esb tables export" in run(bus, f"apply {draft} --why moved --yes")
+        assert "exports the table" in run(bus, f"apply {draft} --why moved --yes")
         file, changed = tmp_path / "lookups/partners.csv", PARTNERS.replace("Acme,erp", "Acme,wms")
         run(bus, f"export {tmp_path / 'copy'}")
         assert (file.read_text(), (tmp_path / "copy/lookups/partners.csv").read_text()) == (PARTNERS, changed)

@@ -55,7 +55,7 @@ def check_rows(lists: ListWatch, route: CompiledRoute, source: Mapping[str, Any]
         return None
     text = (
         "the file has no rows, unlike all files before it, so nothing is updated. Ask for the whole file. "
-        f"If such files are usual here, accept them with esb held waive ID --rule {HAS_ROWS} --why REASON"
+        "If such files are usual here, send this one anyway. The route then accepts the later ones too"
     )
     return EmptyFile(text, errors=[Problem(EmptyFile.code, f"{RULE_PREFIX}{HAS_ROWS}")])
 

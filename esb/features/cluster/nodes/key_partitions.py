@@ -22,6 +22,7 @@ from esb.features.cluster.rabbitmq.broker import RabbitMQBroker
 from esb.features.cluster.rabbitmq.connect import CONNECTION_ERRORS, raise_if_cancelled
 from esb.features.cluster.rabbitmq.topology import Topology, partition_of
 from esb.groups import group_by
+from esb.remedies import FORGET_NODE, Remedy
 
 log = logging.getLogger("esb.cluster")
 
@@ -34,6 +35,12 @@ UNOWNED_TIMEOUT_S = 10.0
 REBALANCE_INTERVAL_S = 10.0
 """Seconds between two checks for partitions to hand to a new node, and for partitions that other nodes have
 released."""
+
+
+class ReportHealth(Protocol):
+    """Records the health of a component, as `BusServices.health` does."""
+
+    def __call__(self, component: str, state: str, reason: str, /, *, remedies: Sequence[Remedy]) -> None: ...
 
 
 class PartitionConsumer(Protocol):
@@ -57,7 +64,7 @@ class KeyPartitions:
         broker: RabbitMQBroker,
         topology: Topology,
         membership: Membership,
-        health: Callable[[str, str, str], None],
+        health: ReportHealth,
         on_ended: Callable[[], None],
     ) -> None:
         self.owners: dict[int, str] = {}
@@ -268,14 +275,16 @@ class KeyPartitions:
         ]
         waiting = {item.id: item for item in absent if item.id in self.owners.values() and not self._has_homes}
         reason = "; ".join(self._describe_absent(item) for item in waiting.values())
-        self._health("keys", "degraded" if reason else "up", reason)
+        names = map(self._membership.member_list.display_name, waiting.values())
+        remedies = [FORGET_NODE.of(name=name) for name in names]
+        self._health("keys", "degraded" if reason else "up", reason, remedies=remedies)
 
     def _describe_absent(self, member: GroupMember) -> str:
         count = list(self.owners.values()).count(member.id)
         name = self._membership.member_list.display_name(member)
         return (
             f"{count} of {PARTITION_COUNT} key partitions wait for node {name}, whose store has their groups."
-            f" Start it or its standby, or run esb nodes forget {name} if it will never come back"
+            " Start it or its standby, or forget the node if it will never come back"
         )
 
 

@@ -120,8 +120,8 @@ def describe_unstored(db: sqlite3.Connection, uid: str) -> str:
     if status is None:
         return ""
     if status.state == "lost":
-        return f"the broker has lost message {uid} before its home could store it. See esb status"
-    return f"message {uid} waits for its home, which has not stored it yet. See esb nodes"
+        return f"the broker has lost message {uid} before its home could store it"
+    return f"message {uid} waits for its home, which has not stored it yet"
 
 
 def settle(transaction: Transaction, tickets: Iterable[Ticket]) -> list[Deposit]:

@@ -715,7 +715,7 @@ function describeTests({ failing, problem, lacks_secrets: lacksSecrets }, kept) 
   return [
     problem !== undefined && ` The tests of the route cannot be run: ${problem}.`,
     failing.length > 0 && ` ${counted(failing.length, "test")} of the route ${lacksSecrets ? "may" : "will"} fail with this change: ${failing.join(", ")}.`,
-    lacksSecrets && " The workbench has no secrets, so only esb test can tell.",
+    lacksSecrets && " The workbench has no secrets, so it cannot tell.",
     ...unmet.map(({ name }) => ` The test of ${name} fails until the result is as wanted.`),
   ].filter(Boolean).join("");
 }

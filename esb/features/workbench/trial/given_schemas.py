@@ -55,7 +55,7 @@ def store_schema(job: Job, schema: TargetSchema) -> None:
     folder = Path(job.main_file).parent
     missing = select_missing(folder, schema.files)
     if missing and job.is_guarded:
-        advice = f"run esb new map or esb workbench in a copy of the project, and deploy {next(iter(missing))} with it"
+        advice = f"make the map in a copy of the project, and deploy {next(iter(missing))} with it"
         raise BadRequest(f"a draft cannot add a contract: {advice}")
     make_folders((folder / name).parent for name in missing)
     for name, content in missing.items():

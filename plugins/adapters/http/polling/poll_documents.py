@@ -1,7 +1,6 @@
 """Recognises a page of a poll that is not the expected document, and reports it by its form."""
 
 import re
-import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from hashlib import sha256
 from typing import Any, Final
@@ -21,7 +20,8 @@ _LETTERED_CODE: Final = re.compile(r"[A-Z][A-Z_-]*\d{1,5}")
 _WORD: Final = re.compile(r"[\w-]+")
 _NOTICE: Final = "notice "
 _ACKNOWLEDGED: Final = "acknowledged "
-_GIVEN_UP: Final = "given up "
+_GIVEN_UP: Final = "reset "
+_GIVEN_UP_IN_2_0: Final = "given up "
 
 
 class UnexpectedPage(Struct, frozen=True):
@@ -72,7 +72,7 @@ class PollDocuments:
             form,
             f"answered {response.status}, but not with the expected document: "
             f"{reason} ({len(response.body)} bytes). "
-            f"Check the API's answer. If it only means that there are no items, run `esb resume notice {form}`. "
+            f"Check the API's answer. If it only means that there are no items, acknowledge the notice {form}. "
             "To accept all pages, also errors such as an expired session, "
             f'write a [[waive]] with code = "W481", at = "{self._config_path}", doubt = "unexpected-document" '
             f"and a reason{names}",
@@ -107,7 +107,8 @@ class PollDocuments:
         for key in keys:
             form = key.rpartition(" ")[2]
             is_over = form in doubts.confirmed if key.startswith(_ACKNOWLEDGED) else form not in open_forms
-            if is_over or (key.startswith(_GIVEN_UP) and form not in doubts.given_up):
+            is_repeated = key.startswith(_GIVEN_UP) and form not in doubts.given_up
+            if is_over or is_repeated or key.startswith(_GIVEN_UP_IN_2_0):
                 await problems.end(key)
 
     async def report_unread(self, doubts: Doubts) -> None:
@@ -118,14 +119,12 @@ class PollDocuments:
                 await problems.report(_GIVEN_UP + form, "degraded", "may lack items", self._advise_reset(form, values))
 
     def _advise_reset(self, form: str, values: Mapping[str, str]) -> str:
-        """Returns the text with the command by which an operator can repeat a poll that was given up."""
-        words = ["esb", "sources", "reset", self._context.name.removeprefix("route.")]
-        for name, value in values.items():
-            words += ["--set", f"{name}={value}"]
+        """Returns the text that says how an operator can repeat a poll that was given up."""
+        position = ", ".join(f"{name}={value}" for name, value in values.items())
         return (
             f"D543 the page of notice {form} is not requested again. "
-            "If that page was an error, repeat the poll. Of several such resets, run only the earliest. "
-            f"The command is: {shlex.join(words)}"
+            "If that page was an error, repeat the poll. Of several such resets, make only the earliest. "
+            f"Reset the source to {position or 'its beginning'}"
         )
 
 

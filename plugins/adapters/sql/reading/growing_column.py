@@ -181,8 +181,7 @@ class GrowingColumn:
         else:
             await self._read_from(self._position.latest_edge, pages, accept)
         await self._save()
-        route = self._context.name.removeprefix("route.")
-        return "; ".join(filter(None, (self._position.problem(str(self._options.growing), route), self._problem)))
+        return "; ".join(filter(None, (self._position.problem(str(self._options.growing)), self._problem)))
 
     def _begin_at(self, position: GrowingPosition) -> None:
         self._position = position

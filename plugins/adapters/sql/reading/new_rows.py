@@ -27,6 +27,7 @@ from esb import Busy, Context, DeliveryError, Incoming, Unavailable
 
 MAX_CHECK_PAUSE_S: Final = 5.0
 WAITING_PROBLEM: Final = "export waits"
+UNKNOWN_PROBLEM: Final = "reset export"
 UNREAD_PROBLEM: Final = "export skips rows"
 
 
@@ -132,11 +133,18 @@ class NewRows:
         while (outcome := await self._decide_outcome(file)) not in ("delivered", "undelivered"):
             waited_s = clock.now() - began
             if outcome != reported and (outcome == "held" or waited_s >= REPORT_AFTER_S):
-                await self._report(WAITING_PROBLEM, "waits for its last file", self._describe(file, outcome))
+                await self._report_waiting(file, outcome)
                 reported = outcome
             await clock.sleep(min(max(waited_s / 10, MIN_CHECK_PAUSE_S), MAX_CHECK_PAUSE_S))
-        await self._context.problems.end(WAITING_PROBLEM)
+        for key in (WAITING_PROBLEM, UNKNOWN_PROBLEM):
+            await self._context.problems.end(key)
         return outcome == "delivered"
+
+    async def _report_waiting(self, file: PendingFile, outcome: str) -> None:
+        """Reports why the export waits. Only a file that no node knows needs a reset."""
+        current = WAITING_PROBLEM if outcome in ("open", "held") else UNKNOWN_PROBLEM
+        for key in (WAITING_PROBLEM, UNKNOWN_PROBLEM):
+            await self._report(key, "waits for its last file", self._describe(file, outcome) if key == current else "")
 
     async def _decide_outcome(self, file: PendingFile) -> str:
         """Returns the outcome of the file. An operator can name it, unless the file is still under way."""
@@ -158,10 +166,9 @@ class NewRows:
         if outcome in ("open", "held"):
             state = "is held" if outcome == "held" else "is not delivered yet"
             return f"message {file.uid} {state}. The next export follows when it is delivered or discarded"
-        command = f"esb sources reset {self._context.name.removeprefix('route.')} --set"
         return (
-            f"no running node has message {file.uid}. If its node will not return, ask the receiver, "
-            f"and run `{command} delivered={file.uid}` or `{command} undelivered={file.uid}`"
+            f"no running node has message {file.uid}. If its node will not return, ask the receiver. "
+            "Then reset the source, and give this ID as delivered or as undelivered"
         )
 
     async def _mark(self, file: PendingFile) -> None:

@@ -176,9 +176,9 @@ class GrowingPosition(Struct, frozen=True, kw_only=True):
         """The beginning of each source message id."""
         return f"{self.column} {self.reset[0]}{f'/{self.fillings}' if self.fillings else ''}"
 
-    def problem(self, growing: str, route: str) -> str:
+    def problem(self, growing: str) -> str:
         """Describes the rows that may have been passed over; "" if there are none. Only a reset ends it."""
-        reset = f"`esb sources reset {route} --set {growing}=VALUE` reads from a value on, and ends this problem"
+        reset = f"To end this problem, reset the source to the value of {growing} from which it is to read"
         if self.is_doubtful:
             return (
                 f"rows that were read have other values now, or the highest {growing} is below the position. If the "
@@ -277,7 +277,7 @@ def read_position(options: SqlSource, checkpoint: bytes | None, reset: bytes | N
         floor = _parse_mark(str(options.growing), wanted.values, like) if wanted.values else start
         return _first_position(column, floor, (wanted.id, wanted.at), "reset" if wanted.values else "start")
     if saved.column not in ("", column):
-        raise ValueError(f"the saved position belongs to {saved.column}. Set a new one with `esb sources reset`")
+        raise ValueError(f"the saved position belongs to {saved.column}. Reset the source to give it a new one")
     if not saved.column:
         return _first_position(column, start, saved.reset, "start")
     # Without a ledger it is unknown when the rows below the floor were read, so they are only counted.
@@ -294,7 +294,7 @@ def describe_position(options: SqlSource, checkpoint: bytes | None, reset: bytes
         names = set() if reset is None else set(msgspec.json.decode(reset, type=Reset).values)
         if options.export is not None and options.mark:
             if names not in (set(), {"delivered"}, {"undelivered"}):
-                raise ValueError("this export takes --set delivered=ID or --set undelivered=ID, for its last file")
+                raise ValueError("this export takes the ID of its last file, either as delivered or as undelivered")
         elif reset is not None and (options.export is None or names):
             raise ValueError("only a source with growing has a position that can be reset")
         return {"position": "in the table" if options.table else "none" if options.export is None else "all rows"}

@@ -49,7 +49,7 @@ def nodes(kept: dict[str, str], names: str = "ab") -> dict[str, KeyPartitions]:
         broker: Any = SimpleNamespace(permanent_locks=Locks(kept))
         peers: Any = Peers(name, names.replace(name, ""))
         store: Any = Store()
-        found[name] = KeyPartitions(store, broker, Topology("g"), peers, lambda *output: None, lambda: None)
+        found[name] = KeyPartitions(store, broker, Topology("g"), peers, lambda *_, **__: None, lambda: None)
     return found
 
 

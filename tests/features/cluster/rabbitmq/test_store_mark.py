@@ -82,7 +82,7 @@ async def test_an_old_snapshot_ends_once_and_then_starts_paused(
     for _ in range(2):
         async with node(tmp_path, broker.url, PLAIN, group) as one:
             await one.is_up()
-            assert "paused until you run esb resume bus" in one.bus.services.healths["restore"].reason
+            assert "paused until you resume the bus" in one.bus.services.healths["restore"].reason
 
 
 async def test_a_node_that_wakes_beside_its_standby_ends_and_the_standby_goes_on(

@@ -93,8 +93,9 @@ async def has_begun(bus):
 
 
 async def question(bus):
-    await until(lambda: "esb sources reset in --set start=" in str(bus.services.healths.get("route.in")))
-    assert (await read_readiness(create_control_bus(bus), {}))["state"] == "ready"
+    await until(lambda: "until you reset the source" in str(bus.services.healths.get("route.in")))
+    readiness = await read_readiness(create_control_bus(bus), {})
+    assert readiness["state"] == "ready" and "esb sources reset in --set start=" in str(readiness["problems"])
     return str(bus.services.healths["route.in"])
 
 
@@ -280,7 +281,7 @@ def test_a_reset_needs_a_start_and_a_stream(values):
     options = options_of(source.SOURCE, url="amqp://mq/", queue="q")
     reset = json.dumps({"id": "r", "at": 1, "values": values}).encode()
     assert source.SOURCE.position(options, None, reset) == {}
-    with pytest.raises(ValueError, match="needs --set start="):
+    with pytest.raises(ValueError, match="needs a value for start"):
         source.SOURCE.position(options, b'{"q": {"since": 1}}', reset)
 
 

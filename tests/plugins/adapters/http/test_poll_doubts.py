@@ -107,7 +107,7 @@ class Shop:
         return "\n".join(problem["reason"] for problem in await list_problems(self.control))
 
     async def notices(self) -> set[str]:
-        return set(re.findall(r"esb resume notice (\w+)", await self.problems()))
+        return set(re.findall(r"acknowledge the notice (\w+)", await self.problems()))
 
     async def confirm(self) -> None:
         (name,) = await self.notices()
@@ -258,7 +258,7 @@ async def test_no_error_on_a_later_counted_page_skips_an_item(shop: Shop, source
 async def test_the_safe_cure_comes_first_and_a_reset_keeps_it(shop: Shop) -> None:
     async with shop.running(STATE):
         await shop.poll()
-        assert re.search("esb resume notice.*waive", hide_quoted(await shop.problems()))
+        assert re.search("acknowledge the notice.*waive", hide_quoted(await shop.problems()))
         await shop.confirm()
         await shop.poll()
         await reset_source(shop.control, {"name": "r"})
@@ -299,5 +299,6 @@ async def test_each_unread_window_of_an_older_checkpoint_is_a_problem_with_its_r
         await shop.bus.bus.services.save_checkpoint("route.r", checkpoint.encode())
     for _ in range(2):
         async with shop.running(WINDOW):
-            days = re.findall(r"esb sources reset r --set period=1970-01-(\d+)", await shop.problems())
+            days = re.findall(r"Reset the source to period=1970-01-(\d+)", await shop.problems())
             assert sorted(days) == ["01", "02", "04"]
+            assert "esb sources reset r --set" in str(await list_problems(shop.control))

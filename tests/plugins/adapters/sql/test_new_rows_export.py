@@ -277,7 +277,7 @@ async def test_an_operator_decides_for_a_file_that_no_node_has(
         await wait_for_problem(bus, "is held")
         monkeypatch.setattr(BusServices, "message_status", AsyncMock(return_value=None))
         await wait_for_problem(bus, "no running node has message")
-        (uid,) = re.findall(rf"esb sources reset orders --set {answer}=([\w-]+)", str(await problems(bus)))
+        (uid,) = set(re.findall(r"no running node has message ([\w-]+)", str(await problems(bus))))
         await reset_source(control(bus), {"name": "orders", "values": {answer: uid}})
         await wait_for_end(bus)
     assert marks(db) == marked

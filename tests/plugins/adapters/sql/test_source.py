@@ -434,7 +434,7 @@ async def test_a_row_among_the_older_ones_is_a_problem_until_a_reset(
         await source.poll(2, restart=restarts)
         assert source.taken()[10:] == [17]
         assert source.problem.startswith("1 row has appeared too far below the position")
-        assert "esb sources reset orders --set id=VALUE" in source.problem
+        assert "reset the source to the value of id" in source.problem
         source.reset(id="19")
         await source.poll(3, restart=True)
     assert (source.taken()[10:], source.problem) == ([17], "")

@@ -178,6 +178,7 @@ async def test_a_table_that_may_be_filled_anew_leaves_the_bus_ready(db: Server) 
         readiness = await read_readiness(create_control_bus(bus.bus), {})
     assert readiness["state"] == "ready"
     assert [(item["code"], item["position_key"]) for item in readiness["problems"]] == [("D544", "id")]
+    assert readiness["problems"][0]["remedies"][0]["command"].endswith(" --set id=VALUE")
 
 
 @on_postgresql

@@ -38,7 +38,7 @@ _RENEW_MARK: Final = f"UPDATE ledger SET sha256 = ?, expires = ? WHERE scope = '
 _CURE: Final = "esb can tell if the sender gives each message an ID, or if the route has once"
 _EQUALS_STORED: Final = (
     "the broker has returned it, and it equals message {uid}. "
-    "If the sender never publishes equal messages, discard them all: esb held discard --group NAME --why REASON"
+    "If the sender never publishes equal messages, discard them all"
 )
 _IN_OTHER_STORE: Final = (
     "the broker has returned it, and another node or worker may have stored it. "
