@@ -14,6 +14,7 @@ from esb.engine.bus import Bus
 from esb.engine.store.sqlite import cursor_table
 
 _OWNER: Final = "outages"
+_NAME: Final = "starts"
 
 
 class FailingPart(TypedDict):
@@ -25,7 +26,7 @@ class FailingPart(TypedDict):
 
 def read_saved_starts(db: sqlite3.Connection) -> dict[str, float]:
     """The saved start of each outage, by component."""
-    saved = cursor_table.read(db, _OWNER)
+    saved = cursor_table.read(db, _OWNER, _NAME)
     return {} if saved is None else msgspec.json.decode(saved, type=dict[str, float])
 
 
@@ -60,7 +61,7 @@ class OutageStarts:
         starts = self.find()
         if starts != self._saved:
             value = msgspec.json.encode(starts)
-            await self._bus.store.write(lambda transaction: cursor_table.save(transaction.db, _OWNER, "", value))
+            await self._bus.store.write(lambda transaction: cursor_table.save(transaction.db, _OWNER, _NAME, value))
             self._saved = starts
 
 
