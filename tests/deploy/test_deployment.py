@@ -510,7 +510,7 @@ def test_a_problem_that_is_over_leaves_the_metrics() -> None:
     metrics = Metrics()
     status = {**WELL, "problems": [{"component": "store"}]}
     assert b'esb_problem{component="store"} 1.0' in metrics.render(status)
-    assert b"component=" not in metrics.render({**status, "problems": []})
+    assert b"esb_problem{" not in metrics.render({**status, "problems": []})
 
 
 # systemd

@@ -225,9 +225,10 @@ def _wrap_name(name: str) -> list[str]:
 
 
 def _find_trouble(system: System, systems: SystemMap, overview: Overview) -> Mark | None:
-    """The state of the system's connection, or else its targets, if they fail or are paused."""
-    state = overview.states.get(f"connection.{system.name}")
-    if state is not None and state.tone in ("failing", "paused"):
+    """The pause or outage of the system's whole connection, or else its targets that fail or are paused."""
+    component = f"connection.{system.name}"
+    state = overview.states.get(component)
+    if state is not None and state.cause is not None and state.cause.component == component:
         return Mark(state.tone, state.word)
     targets = {target for arrow in systems.arrows if arrow.end == system.name for target in arrow.targets}
     tones = [row.state.tone for row in overview.targets if row.name in targets]

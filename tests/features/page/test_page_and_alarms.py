@@ -135,7 +135,7 @@ async def test_quarantined_and_parked_messages_are_in_the_metrics_until_they_are
         await client.post(f"/held/{kind}/discard", json={"all": True, "reason": "tests"}, headers=BEARER)
     text = await text_of(client, "/metrics")
     assert 'esb_quarantined_messages{route="orders"} 0.0' in text
-    assert "route.orders" not in text
+    assert 'esb_problem{component="route.orders"}' not in text
 
 
 async def test_text_in_a_label_stays_one_label(plant: Harness) -> None:
