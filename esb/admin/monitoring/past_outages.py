@@ -30,7 +30,9 @@ def _end_outages(item: MemberResponse, answered: Mapping[str, str]) -> MemberRes
         return item
     targets = [{**it, "failing": "", "works": True} if it["name"] in over else it for it in status["targets"]]
     problems = [it for it in status["problems"] if not it.get("awaited") or not over.issuperset(it["awaited"])]
-    return replace(item, answer={**status, "targets": targets, "problems": problems})
+    ended = {f"target.{name}" for name in over}
+    failing = [it for it in status.get("failing", ()) if it["name"] not in ended]
+    return replace(item, answer={**status, "targets": targets, "problems": problems, "failing": failing})
 
 
 def _is_over(target: TargetStatus, answered: str) -> bool:

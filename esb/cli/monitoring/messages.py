@@ -26,7 +26,7 @@ from esb.cli.cli_part import add_verbs
 from esb.cli.client import call_api
 from esb.cli.message_names import read_message
 from esb.cli.options import config_option, json_option, table_options, unmask_option
-from esb.cli.output import CommandError, print_next, print_response, print_table, print_with_next
+from esb.cli.output import CommandError, is_interactive, print_next, print_response, print_table, print_with_next
 from esb.cli.sent import print_sent
 from esb.cli.terminal import print_line, print_lines, print_text
 from esb.errors import counted
@@ -154,12 +154,13 @@ def search_messages(
 
 
 def _print_hits(response: SearchResult) -> None:
+    """Prints the hits. A terminal gets the state that the page shows, and a pipe the stored one for its scripts."""
     rows = [
         [
             item["accepted"],
             item["id"],
             item["route"],
-            item["state"],
+            item.get("overall", item["state"]) if is_interactive() else item["state"],
             _format_keys(item["keys"]),
             item["file"],
             item["match"]["text"] if item["match"] and item["match"]["in"] != "file" else item["reason"],
