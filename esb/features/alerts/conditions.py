@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from datetime import datetime, tzinfo
+from datetime import datetime
 from math import inf
 from statistics import median
 from typing import Any, Final
@@ -33,7 +33,7 @@ from esb.config.writes import ONWARD_EDGES
 from esb.engine.store.outbox.accounting import HOUR_S
 from esb.features.alerts.figures import compared_hours
 from esb.features.alerts.records import HELD_QUEUES, AlertFinding, FindingKey, Kind
-from esb.features.alerts.trends import Trends
+from esb.features.alerts.trends import Trends, is_silent
 from esb.groups import group_pairs
 from esb.redaction import printable
 
@@ -326,21 +326,9 @@ def _check_silence(alert: Alert, route: RouteStatus, seen: Observation) -> Itera
     if route["paused"] or (hours is not None and not hours.is_open(seen.now, zone)):
         if seen.now - seen.trends.last_message(name) > limit:
             yield Undecided(f"source.{name}", "silent")
-    elif _is_silent(seen.trends.last_message(name), seen.now, limit, hours, zone):
+    elif is_silent(seen.trends.last_message(name), seen.now, limit, hours, zone):
         title = f"Route {name} has had no message for {limit}" + (f" within {hours.text}" if hours else "")
         yield Symptom(f"source.{name}", "silent", title, f"esb messages --route {name}", f"/ui/routes/{name}")
-
-
-def _is_silent(last: float, now: float, limit: float, hours: OpeningHours | None, zone: tzinfo) -> bool:
-    """Whether more than `limit` seconds of the open hours have passed since the last message."""
-    if hours is None or now - last <= limit:
-        return now - last > limit
-    silent_s = 0.0
-    while last < now and silent_s <= limit:
-        until = min(hours.next_change(last, zone) or now, now)
-        silent_s += until - last if hours.is_open(last, zone) else 0.0
-        last = until
-    return silent_s > limit
 
 
 def _check_lag(spec: AlertSpec, route: str, seen: Observation) -> Iterator[Result]:

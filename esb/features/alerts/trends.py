@@ -2,7 +2,7 @@
 
 from collections import deque
 from collections.abc import Mapping
-from datetime import datetime
+from datetime import datetime, tzinfo
 from typing import Any
 
 from msgspec import Struct
@@ -10,6 +10,7 @@ from msgspec import Struct
 from esb.admin.api.merge_rules import gaps_of
 from esb.admin.monitoring.bus_status import BusStatus
 from esb.admin.monitoring.part_status import RouteStatus
+from esb.config.policies.opening_hours import OpeningHours
 from esb.engine.store.outbox.accounting import HOUR_S
 
 
@@ -106,3 +107,15 @@ def latest_message_time(route: RouteStatus, now: float) -> float | None:
     """The latest time at which a route of the status can have had its last message; None when it never had one."""
     spans = ((route.get("last"), 0), (route.get("last_hour"), HOUR_S))
     return max((min(datetime.fromisoformat(at).timestamp() + span, now) for at, span in spans if at), default=None)
+
+
+def is_silent(last: float, now: float, limit: float, hours: OpeningHours | None, zone: tzinfo) -> bool:
+    """Whether more than `limit` seconds of the open hours have passed since the last message."""
+    if hours is None or now - last <= limit:
+        return now - last > limit
+    silent_s = 0.0
+    while last < now and silent_s <= limit:
+        until = min(hours.next_change(last, zone) or now, now)
+        silent_s += until - last if hours.is_open(last, zone) else 0.0
+        last = until
+    return silent_s > limit
