@@ -184,9 +184,7 @@ def _mark_further_failures(incidents: Sequence[Incident]) -> Iterator[Incident]:
 
 
 def _is_repeated(problem: Incident, incidents: Sequence[Incident]) -> bool:
-    """Whether a problem is a duplicate in the status, because another incident of its component already gives the same
-    reason.
-    """
+    """Whether another incident of a problem's component already gives the same reason."""
     reason = problem.reason.removeprefix("paused: ").removeprefix("stopped: ")
     shown = (item for item in incidents if item.severity != "paused" and not item.is_repeat and not item.held)
     return any(item.component == problem.component and reason in item.reason for item in shown)
