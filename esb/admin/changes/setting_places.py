@@ -32,18 +32,29 @@ class SettingPlace(TypedDict):
 async def find_setting(control: ControlBus, request: SettingRequest) -> SettingPlace:
     """Says in which cell of a table, or in which line of a file, a setting is written."""
     config = control.require_bus().config.written
-    kind, _, rest = request["place"].partition(".")
+    place = _follow_connection(config, request["place"])
+    kind, _, rest = place.partition(".")
     name, _, key = rest.partition(".")
     row = config.rows.get(name)
     if row is None or kind not in row.kinds:
         if kind not in config.raw_values:
             raise NotFound(f"the configuration has no setting {request['place']!r:.80}")
-        return _find_line(config, *request["place"].split("."))
+        return _find_line(config, *place.split("."))
     column = _find_column(config, row, kind, key)
     if not column:
         return _find_line(config, "template", row.template, kind, *key.split("."))
     table = config.raw_values["lookup"][row.lookup]["csv"]
     return {"file": "", "line": 0, "table": table, "row": name, "column": column}
+
+
+def _follow_connection(config: Config, place: str) -> str:
+    """Returns the place in the connection for a key that a source or a target takes from there, and else `place`."""
+    *owner, key = place.split(".")
+    for name, connection in config.connections.items():
+        is_used = any(list(use[: len(owner)]) == owner for use in connection.uses)
+        if owner[1:] and is_used and key in config.raw_values["connection"][name]:
+            return f"connection.{name}.{key}"
+    return place
 
 
 def _find_column(config: Config, row: RowSpec, kind: str, key: str) -> str:

@@ -118,7 +118,7 @@ async def _ask_position(page_request: PageRequest, name: str) -> Outlook:
     keys = source["reset_keys"]
     questions = [Question(_VALUE_PREFIX + key, f"New value of {key}", hint=hint) for key, hint in keys.items()]
     if source["can_restart"]:
-        questions.append(Question("restart", "Begin again where the source began at first", "checkbox"))
+        questions.append(Question("restart", "Or read again from the beginning", "checkbox"))
     return Outlook([f"Its position is now: {source['running_at'] or source['position']}."], questions)
 
 

@@ -49,6 +49,7 @@ async def test_a_setting_is_found_in_the_row_or_in_its_template_and_offered_with
             return found["column"], found["file"] and TEXT.splitlines()[found["line"] - 1]
 
         assert await find("connection.acme.http") == ("host", "")
+        assert await find("target.acme.http") == ("host", ""), "it takes the key from its connection"
         assert await find("target.acme.method") == ("", 'method = "POST"')
         assert await find("target.acme.window") == ("", "[template.web.target]")
         assert await find("target.erp.window") == ("", "[target.erp]")
