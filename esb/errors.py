@@ -379,8 +379,8 @@ class DeliveryError(EsbError):
         """Adds the target's own words to the text of this error, and returns it.
 
         They may repeat personal data. So they are shown only with the held item, under the right to payloads, while the
-        log and the status get the text without them. With `is_cause`, different words make different groups of held
-        items.
+        log and the status get the text without them. Different words make different groups of held items. With
+        `is_cause` the text calls them the reason.
         """
         self.summary = str(self)
         self.words = ""

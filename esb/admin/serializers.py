@@ -221,8 +221,18 @@ class HoldJson(TypedDict, total=False):
     is_reconfigured: bool
 
 
+class AnswerCount(TypedDict):
+    """One answer of a target without its varying parts, and the number of items that have got it."""
+
+    answer: Identity[Reason]
+    count: int
+
+
 class GroupJson(Contacts, HoldJson):
-    """A group of held items with the same route, target and cause."""
+    """A group of held items with the same route, target and cause.
+
+    Where a target has too many different answers, the last group has them all. `answers` counts its frequent ones.
+    """
 
     count: int
     group: Identity[GroupName]
@@ -236,6 +246,7 @@ class GroupJson(Contacts, HoldJson):
     rule: str
     title: Reason
     answer: NotRequired[str]
+    answers: NotRequired[list[AnswerCount]]
     kind: Identity[str]
     outdated: int
 

@@ -11,7 +11,7 @@ from esb.redaction import quoted
 
 MAX_WORDS_CHARS: Final = 200
 
-_WORDS: Final = re.compile(rf'(?:{EXCERPT_MARK}|(?P<named>{CAUSE_MARK}))(?P<words>"[^"]*"?|\*\*\*)')
+_WORDS: Final = re.compile(rf'(?:{EXCERPT_MARK}|{CAUSE_MARK})(?P<words>"[^"]*"?|\*\*\*)')
 _MARKUP: Final = re.compile(r"<(style|script)\b.*?(?:</\1>|\Z)|<!\[CDATA\[|\]\]>|<[^<>]*>", re.DOTALL | re.IGNORECASE)
 _JSON_SYNTAX: Final = re.compile(r'"((?:[^"\\]|\\.)*)"?|([:,])|[{}\[\]]')
 _OPENING_QUOTE: Final = re.compile(r"(?<!\w)'")
@@ -32,8 +32,8 @@ def plain_text(answer: str) -> str:
 def format_words(words: str, *, is_named: bool) -> str:
     """Returns the suffix of a reason that quotes a target's response, or "" if there are no words.
 
-    With `is_named` they come from the field that the target's configuration names, and tell the cause. Other words may
-    differ in each response.
+    With `is_named` they come from the field that the target's configuration names. Other words are the beginning of
+    the response.
     """
     words = _OPENING_QUOTE.sub("`", words)  # `quoted` does that with the closing one
     return words and f"{CAUSE_MARK if is_named else EXCERPT_MARK}{quoted(words, MAX_WORDS_CHARS)}"
@@ -49,10 +49,15 @@ def without_words(reason: str) -> str:
     return _WORDS.sub("", reason)
 
 
+def common_words(reason: str) -> str:
+    """Returns the words of the target in a reason, with `#` for each part that varies from message to message."""
+    return " ".join(_VARIES.sub("#", found["words"].strip('"')) for found in _WORDS.finditer(reason))
+
+
 def cause_mark(reason: str) -> str:
-    """Returns a short hash of the cause that a target has named in a reason, or "" if the reason has none.
+    """Returns a short hash of the target's words in a reason, or "" if the reason has none.
 
     It ends the name of a group of held items. It is a hash, since every user sees the names of groups.
     """
-    causes = [_VARIES.sub("#", found["words"].strip('"')) for found in _WORDS.finditer(reason) if found["named"]]
-    return f" ({hashlib.sha256(' '.join(causes).encode()).hexdigest()[:6]})" if causes else ""
+    words = common_words(reason)
+    return words and f" ({hashlib.sha256(words.encode(errors='replace')).hexdigest()[:6]})"

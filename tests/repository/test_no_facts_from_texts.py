@@ -38,7 +38,7 @@ EXCEPTIONS = {
     "adapters report their health as text, and one outage is shown once": "_is_unreachable _root_cause",
     "a stored notice decides on a button, and the text only completes it": "with_source_notices",
     "a title quotes only what its redacted reason shows": "make_title find_example _describe_doubt",
-    "the words of a target are found for lists and notifications": "has_words cause_mark",
+    "the words of a target are found for lists and notifications": "has_words common_words",
     "the value is `KIND NAME` or `KIND: TEXT`, and the bus writes the kind": """_MENDED erase_from_journal
         audit.html merge_findings format_syslog failed_reply_for count_repairs""",
     "the text is in a file beside the user's files, whose format is fixed": "EarlyFiles.refresh _find_reason",

@@ -5,9 +5,6 @@ from contextlib import suppress
 from typing import Final
 
 from esb.admin.access.redactor import Redactor
-from esb.admin.control_bus import ControlBus
-from esb.admin.messages.past_configs import ConfigUnavailable
-from esb.admin.store.dead_letter_queries import DeadLetterRecord
 from esb.engine.delivery.delivery_builder import compile_templates
 from esb.engine.routing.compiled_route import fill_template
 from esb.engine.routing.component_services import BusServices
@@ -34,16 +31,6 @@ def describe_address(
                     text = redactor.redact_text(fill_template(template, quote, planned))
                     lines.append(f"{option} = {one_line(text, MAX_ADDRESS_CHARS)}")
     return lines + warn_of_uncorrected(values)
-
-
-async def read_address(control: ControlBus, record: DeadLetterRecord, redactor: Redactor) -> list[str]:
-    """Describes the address of a held delivery. It has no lines if the route does not run."""
-    letter = record.letter
-    if planned_values(record.values):
-        with suppress(ConfigUnavailable):
-            async with control.past_configs.open_rerun(control.config, letter.route) as replanner:
-                return describe_address(replanner.requests.services, letter.target, record.values, redactor)
-    return warn_of_uncorrected(record.values)
 
 
 def warn_of_uncorrected(values: Mapping[str, str]) -> list[str]:

@@ -19,6 +19,7 @@ from esb.admin.held.shown_responses import ResponseJson, read_responses
 from esb.admin.held.titles import HeldFault, find_example, make_title
 from esb.admin.held.wrong_values import list_named_paths
 from esb.admin.messages.next_steps import HeldFacts, error_class_of, held_next_step
+from esb.admin.repair.effect_words import EffectJson
 from esb.admin.serializers import (
     AttemptJson,
     BodyJson,
@@ -116,12 +117,17 @@ class ConflictJson(TypedDict):
     differences: list[str]
 
 
-class HeldDetails(HeldItemJson, FailureJson, VersionsJson, EditNote, WithNext):
+class Destination(TypedDict):
+    """Where the release of a held item goes. `address` has the options of the target with values of the message."""
+
+    address: list[str]
+    effects: list[EffectJson]
+
+
+class HeldDetails(Destination, HeldItemJson, FailureJson, VersionsJson, EditNote, WithNext):
     """Everything that `esb held show` and the page of an item show about one held item."""
 
     is_edit_untried: bool
-    address: list[str]
-    """The options of the target that have values of the message, as a release sends them."""
     failing_paths: list[str]
     """The fields that the failing expression reads, such as `body.qty`."""
     encoding: str
@@ -154,7 +160,7 @@ class DeadLetterDetails(Struct, frozen=True):
     named_encoding: NamedEncoding
     csv_form: Callable[[str], CsvForm | None]
     config: Config
-    read_address: Callable[[DeadLetterRecord, Redactor], Awaitable[list[str]]]
+    read_destination: Callable[[DeadLetterRecord, Redactor], Awaitable[Destination]]
 
     async def describe(self, item: dead_letter_queries.DeadLetter, cut: int | None, redactor: Redactor) -> HeldDetails:
         """The details of one item. Each body is cut after `cut` bytes; None shows it whole."""
@@ -184,7 +190,7 @@ class DeadLetterDetails(Struct, frozen=True):
             **_describe_edit(edit),
             "title": example or _make_title(record, redactor),
             "is_edit_untried": is_edit_untried,
-            "address": await self.read_address(record, redactor),
+            **await self.read_destination(record, redactor),
             "failing_paths": list(dict.fromkeys(list_named_paths(content.failing_expression))),
             "encoding": self.named_encoding(item.route, item.target),
             "csv": None if item.target else self.csv_form(item.route),

@@ -57,6 +57,7 @@ TRY_AGAIN: Final = Command(verdicts=("same", "changes", "elsewhere"), ignores=_S
 REPLAY: Final = Command(verdicts=("same", "changes"), ignores=_SELECTED | {Cause.EDITED}, overwrites=True)
 CHANGED: Final = Command(verdicts=("changes",), ignores=_SELECTED)
 PROCESS_AGAIN: Final = Command(is_whole=True)
+REPLACE_EDITS: Final = Command(is_whole=True, ignores={Cause.EDITED})
 
 
 def command_of(request: Mapping[str, Any]) -> Command:

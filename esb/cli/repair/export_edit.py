@@ -10,8 +10,10 @@ from typing import Any, Literal, TypedDict, get_args
 import click
 import msgspec
 
+from esb.admin.api.merge_rules import merge_values
 from esb.admin.held.body_editing import readable_text, release_body
 from esb.admin.plain_values import body_bytes
+from esb.admin.repair.effect_words import describe_effects
 from esb.cli.client import call_api
 from esb.cli.monitoring.status_problems import STATE_OF_KIND
 from esb.cli.options import config_option, json_option, unmask_option
@@ -24,11 +26,11 @@ from esb.cli.repair.selection import (
     seen_option,
     selection_options,
 )
-from esb.cli.terminal import escape_document, print_line, print_text
+from esb.cli.terminal import escape_document, print_line, print_lines, print_text
 from esb.redaction import printable
 lazy from esb.admin.held import dead_letter_commands
 lazy from esb.admin.held.dead_letter_commands import Edited
-lazy from esb.admin.held.dead_letter_details import HeldDetails
+lazy from esb.admin.held.dead_letter_details import Destination, HeldDetails
 lazy from esb.admin.request_types import EditRequest
 lazy from esb.admin.serializers import BodyJson
 lazy from esb.admin.store.message_queries import HeldKind
@@ -164,7 +166,10 @@ def edit_held(
             response = edit(selection["names"][0], stream.read(), other=False)
     else:
         raise click.UsageError("several items need a folder with one file per ID")
-    print_with_next(response, as_json, _print_edited)
+    items = read_dead_letters(file, kind, selection, whole=False) if response["edited"] else ()
+    found = [{"address": item["address"], "effects": item["effects"]} for item in items if item["edited"]]
+    destination: Destination = merge_values(found, Destination) or {"address": [], "effects": []}
+    print_with_next({**response, **destination}, as_json, _print_edited)
 
 
 def _edit_all(items: Iterable[HeldDetails], folder: Path, edit: Callable[[str, bytes], Edited]) -> EditedFolder:
@@ -183,6 +188,8 @@ def _edit_all(items: Iterable[HeldDetails], folder: Path, edit: Callable[[str, b
 
 def _print_edited(response: Mapping[str, Any]) -> None:
     print_line(f"{response['edited']} edited")
+    print_lines(describe_effects(response["effects"]), prefix="a release sends: ", err=True)
+    print_lines(map(printable, response["address"]), prefix="address: ", err=True)
     for warning in dict.fromkeys(response.get("warnings", ())):
         print_line(f"! {warning}", err=True)
     if "unchanged" in response:

@@ -16,7 +16,6 @@ from esb.admin.access.message_excerpts import MAX_EXAMPLES
 from esb.admin.api.merge_rules import gaps_of
 from esb.admin.endpoints.declarations import DECLARATIONS, Handler
 from esb.admin.messages.message_view import MessageWithBody, show_message
-from esb.admin.monitoring.status import read_status
 from esb.admin.request_parsing import BadRequest, Forbidden
 from esb.admin.request_types import MessageRequest, Named
 from esb.errors import EncodeError
@@ -31,12 +30,14 @@ from esb.features.replay.again.report import (
     AgainPreview,
     Finding,
     add_preview,
-    describe_effects,
+    describe_cause,
     list_choices,
     list_examples,
 )
 from esb.features.replay.defaults import list_repeatable
 from esb.features.replay.handlers import ReplayStarted, show_replay
+from esb.features.replay.requests import SendAgainRequest
+from esb.features.replay.send_again import SentAgain, send_message_again
 from esb.groups import group_by
 from esb.message.csv.csv_formulas import write_list
 from esb.plugin.on_demand import table_writer
@@ -47,6 +48,7 @@ MAX_DOWNLOADED: Final = 10_000
 PREVIEW_S: Final = 8.0
 LONG_PREVIEW_S: Final = 300.0
 """The time for a download, and for a preview after "Compare all"."""
+NO_CONSENT: Final = "tick the box if the target shall get it a second time"
 _WORKBOOK: Final = "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet"
 
 
@@ -80,6 +82,7 @@ class AgainSelection(Struct, frozen=True, kw_only=True):
         """Fetches and joins the pages of a preview. `after` stays set if `seconds` run out first."""
         deadline = monotonic() + seconds
         given = {**self.fields, **_read_times(page_request, times), "limit": limit, "only": only}
+        given["replace_edits"] = page_request.request.query.get("replace_edits")
         found = await page_request.get(self.previewer, given)
         while found["after"] and monotonic() < deadline:
             share = await page_request.get(self.previewer, {**given, "after": found["after"]})
@@ -113,7 +116,7 @@ class AgainSelection(Struct, frozen=True, kw_only=True):
         page_request.routes = {item["route"] for item in shown_findings} if self.address == ADDRESS else ()
         choices = [] if self._has_one_cause else list_choices(found)
         return section(
-            choices=[(cause, describe_effects(cause), list_examples(found, cause)) for cause in choices],
+            choices=[(cause, describe_cause(cause), list_examples(found, cause)) for cause in choices],
             earlier=earlier,
             failure="",
             found=found,
@@ -124,7 +127,8 @@ class AgainSelection(Struct, frozen=True, kw_only=True):
             sees_all=_sees_all(page_request),
             most_examples=MAX_EXAMPLES,
             may_send=may_send,
-            line=self._command(page_request, times),
+            replace_edits=typed.get("replace_edits") or None,
+            line=self._command(page_request, times, typed.get("replace_edits", "") and "--replace-edits"),
         )
 
     def _command(self, page_request: PageRequest, times: Mapping[str, str], *flags: str) -> str:
@@ -172,6 +176,10 @@ class AgainSelection(Struct, frozen=True, kw_only=True):
         form = await page_request.form()
         query = {**self.query, "since": form.get("since"), "until": form.get("until")}
         seen: dict[str, object] = {name: form.get(name) for name in ("last", "configuration", "total", "reason")}
+        seen["replace_edits"] = bool(form.get("replace_edits"))
+        if lacks_consent(form):
+            address = url(self.address, **query, replace_edits=form.get("replace_edits"))
+            return page_request.redirect(address, ActionNotice("failing", f"Nothing was sent: {NO_CONSENT}."))
         lists = await page_request.form_lists()
         if "offered" in lists:
             if "cause" not in lists:
@@ -194,6 +202,11 @@ class AgainSelection(Struct, frozen=True, kw_only=True):
             notice = ActionNotice("attention", f"Not confirmed by {missing}.")
         run = started["name"] if started["selected"] else None
         return page_request.redirect(url(self.address, **query, run=run), notice)
+
+
+def lacks_consent(form: Mapping[str, str]) -> bool:
+    """Whether a form has asked if a target may get something twice, and the person has not agreed."""
+    return bool(form.get("doubles")) and not form.get("add")
 
 
 def _lacks_findings(found: AgainPreview) -> bool:
@@ -275,21 +288,32 @@ async def show_preview(page_request: PageRequest) -> web.Response:
     name = page_request.request.query.get("run")
     run = await page_request.get(show_replay, Named(name=name)) if name else None
     is_running = run is not None and run["phase"] == "running"
-    # Read before the preview, so that a change between the two refuses "Send again".
-    running = (await page_request.get(read_status))["hash"] if "id" in selection.query else None
     preview = RenderedSection("") if is_running else await selection.render(page_request)
-    repeatable = {}
+    repeats = {}
     if "id" in selection.query and run is None:
         with suppress(Refused):  # the preview has said why
             message = cast(
                 MessageWithBody, await page_request.get(show_message, MessageRequest(id=selection.query["id"]))
             )
             page_request.routes = [message["route"]]
-            repeatable = list_repeatable(message)
-    page = page_request.render(
-        "replay/again.html", chosen=selection.query, run=run, preview=preview, repeatable=repeatable, running=running
-    )
+            names = [name for name, target in list_repeatable(message).items() if target]
+            if not page_request.refusal("POST", "/send-again"):
+                repeats = {name: await _preview_repeats(page_request, name) for name in names}
+    page = page_request.render("replay/again.html", chosen=selection.query, run=run, preview=preview, repeats=repeats)
     return with_refresh(page, is_running=is_running)
+
+
+async def _preview_repeats(page_request: PageRequest, name: str) -> dict[str, SentAgain]:
+    """Previews "Send again" for a delivery: as it was sent, and as it would be made now if that differs."""
+    previews = {}
+    for through in ("now", "sent"):
+        with suppress(Refused):
+            found = await page_request.post(send_message_again, SendAgainRequest(id=name, through=through, dry=True))
+            if through == "sent" or found["trial"]["verdict"] in ("same", "changes"):
+                previews[through] = found
+            if found["trial"]["verdict"] == "same":
+                break
+    return previews
 
 
 async def link_from_route(page_request: PageRequest, route: str) -> dict[str, RenderedSection]:

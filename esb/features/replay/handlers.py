@@ -21,7 +21,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import scopes
 from esb.admin.endpoints.declarations import NO_PREVIEW, get, post
 from esb.admin.held.dead_letter_details import PREVIEW_BYTES
-from esb.admin.held.failed_deliveries import DeliveryTrial, try_items
+from esb.admin.held.failed_deliveries import DeliveryTrial, list_effects, try_items
 from esb.admin.held.halted_targets import RejectionPauses, TargetHalt, find_halts, find_resumable, is_operator
 from esb.admin.held.outcome_counts import OutcomeCounts
 from esb.admin.held.outdated_items import list_warnings, read_outdated, read_warnings
@@ -30,6 +30,8 @@ from esb.admin.held.running_release import keeps_newer
 from esb.admin.held.seen_items import MAX_ROWS, count_later
 from esb.admin.held.unguarded_ways import warn_of_ways
 from esb.admin.messages.step_view import OutputJson, with_request
+from esb.admin.repair.effect_words import EffectJson
+from esb.admin.repair.effects import count_effects
 from esb.admin.repair.kinds import UNPAIRED, Cause
 from esb.admin.request_parsing import (
     ONLY_ROUTES,
@@ -78,6 +80,7 @@ MAX_TRIED: Final = 200
 """Items of one store that a dry run plans; the replay plans each of the others before it sends it."""
 MAX_OUTPUTS: Final = 3
 """Outputs of one item that a dry run shows."""
+_PROCESSING_OPTIONS: Final = ("process_again", "replace_edits", "row_key_at", "causes", "declined")
 _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9-]{0,63}")
 
 
@@ -111,6 +114,7 @@ class ReplayPreview(WithNext, WithSeen):
     unguarded: list[str]
     warnings: list[str]
     counts: dict[str, int]
+    effects: list[EffectJson]
     deliveries: OldestFirst[TrialDetails]
     halts: list[TargetHalt]
     resumable: list[TargetName]
@@ -234,6 +238,7 @@ async def preview_replay(control: ControlBus, request: PreviewRequest) -> Replay
         "repeats": await _list_repeats(control, items) + warn_of_kept_ids(ready),
         "unguarded": await warn_of_ways(control, items),
         "counts": count_verdicts(trials),
+        "effects": count_effects(control.config, list_effects(ready)),
         "deliveries": shown,
         "halts": await find_halts(control, targets_of(ready)),
         "resumable": sorted(await find_resumable(control) & targets_of(ready)),
@@ -367,7 +372,7 @@ def parse_option[U: (Duration, Rate)](kind: type[U], option: str, text: str) -> 
 def _recorded_selection(request: Mapping[str, Any]) -> dict[str, Any]:
     selection = {
         name: request[name]
-        for name in (*SELECTION_OPTIONS, ONLY_ROUTES, "changed", "process_again", "row_key_at", "causes", "declined")
+        for name in (*SELECTION_OPTIONS, ONLY_ROUTES, "changed", *_PROCESSING_OPTIONS)
         if request.get(name)
     }
     if request.get("lookup") and request.get("change"):

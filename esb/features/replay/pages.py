@@ -20,6 +20,7 @@ from esb.features.page.page_request import ActionNotice, MenuEntry, PageRequest,
 from esb.features.page.rendering import command, url
 from esb.features.page.waiting_update import read_outdated
 from esb.features.replay import again_pages, handlers
+from esb.features.replay.again_pages import NO_CONSENT, lacks_consent
 from esb.features.replay.defaults import DEFAULT_WAIT, list_repeatable
 from esb.features.replay.handlers import (
     ReplayJson,
@@ -41,6 +42,10 @@ async def send_again(page_request: PageRequest) -> web.Response:
     through = form.get("through") or "now"
     reason = form.get("reason", "").strip()
     address = url("/ui/messages", name[:36])
+    if lacks_consent(form):
+        return page_request.redirect(
+            url(again_pages.ADDRESS, id=name[:36]), ActionNotice("failing", f"Nothing was sent: {NO_CONSENT}.")
+        )
     try:
         response = await page_request.post(
             send_message_again,
@@ -120,6 +125,8 @@ async def start(page_request: PageRequest) -> web.Response:
         return await _render_dry_run(
             page_request, selection, form, Refused(400, {"title": "sending anyway needs a reason"})
         )
+    if lacks_consent(form):
+        return await _render_dry_run(page_request, selection, form, Refused(400, {"title": NO_CONSENT}))
     is_filter = bool(selection.fields) and "ids" not in selection.fields
     request = cast(StartReplayRequest, {**selection.filters, **fields})
     request |= {"kind": selection.kind, "seen": selection.seen, "all": is_filter}

@@ -20,10 +20,12 @@ from msgspec.structs import astuple, replace
 from esb.admin.access.redactor import Redactor
 from esb.admin.api.name_fields import translate_names
 from esb.admin.changes.waiting_report import REPLACED, UpdateReport, count_findings
-from esb.admin.held.failed_deliveries import DeliveryTrial, Planning, read_stored
+from esb.admin.held.failed_deliveries import DeliveryTrial, Planning, list_effects, read_stored
 from esb.admin.held.outdated_items import read_warnings
 from esb.admin.held.seen_items import count_later
 from esb.admin.repair.commands import command_of
+from esb.admin.repair.effect_words import EffectJson, describe_effects
+from esb.admin.repair.effects import count_effects
 from esb.admin.repair.kinds import UNPAIRED, Cause
 from esb.admin.request_parsing import BadRequest, parse_selection
 from esb.admin.request_types import Selecting
@@ -46,6 +48,7 @@ from esb.engine.store.reader import StoreReader, open_reader
 from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import ConfigError, StoreError
 from esb.features.replay.commands import close_interrupted, follow_replay, make_start_request, print_progress
+from esb.features.replay.consent import confirm_doubles
 from esb.features.replay.defaults import DEFAULT_RATE, MISSING_HINT, NO_IDS, ReplayOptions
 from esb.features.replay.trials import (
     VERDICT_WORDS,
@@ -61,7 +64,6 @@ from esb.features.replay.trials import (
     trial_json,
     warn_of_kept_ids,
 )
-from esb.message.part_names import Names
 from esb.redaction import printable
 lazy from esb.admin.changes.config_versions import replan_deliveries
 lazy from esb.admin.held.dead_letter_commands import list_held
@@ -92,6 +94,7 @@ class _Trials(TypedDict):
 
     deliveries: list[TrialJson]
     counts: dict[str, int]
+    effects: list[EffectJson]
     partly_compared: int
     only_changed: bool
     others: list[str]
@@ -120,7 +123,8 @@ def run_replay(
     if options.overwrite:
         request = {**request, "keep_newer": False}
         command += " --overwrite"
-    trials, unstored, others, warnings, names = _try_deliveries(file, request, options.through)
+    trials, unstored, others, warnings, config = _try_deliveries(file, request, options.through)
+    names = config.names
     only_changed = bool(request.get("changed"))
     if only_changed and not (options.diff or others) and all(item.verdict == "same" for item in trials):
         close_interrupted(file, make_start_request(request, NO_IDS))
@@ -138,6 +142,7 @@ def run_replay(
     response: _Trials = {
         "deliveries": [translate_names(trial_json(item), TrialJson, names) for item in trials],
         "counts": counts if only_changed else count_verdicts(trials),
+        "effects": translate_names(count_effects(config, list_effects(ready)), list[EffectJson], names),
         "partly_compared": partly,
         "only_changed": only_changed,
         "others": others,
@@ -161,6 +166,7 @@ def run_replay(
         _check_halts(file, request, {names.shown("target", name) for name in targets_of(ready)})
         if ready and request["kind"] != "delivered" and not (as_json or options.overwrite):
             options = replace(options, overwrite=_confirm_overwriting(warnings))
+        confirm_doubles(response["effects"])
         run, later = _send(file, request, ready, options)
         more = " --first-time" if request["kind"] == "delivered" and not (only_changed or request["first_time"]) else ""
         more += "" if options.rate == DEFAULT_RATE else f" --rate {shlex.quote(options.rate)}"
@@ -279,11 +285,11 @@ def _resume_command(target: TargetStatus) -> str:
 
 def _try_deliveries(
     file: Path | None, request: Mapping[str, Any], through: str
-) -> tuple[list[DeliveryTrial], int, list[str], list[str], Names]:
+) -> tuple[list[DeliveryTrial], int, list[str], list[str], Config]:
     """Plans the selected deliveries of all stores on this machine again, without sending them.
 
     Returns the results, the oldest first, the number of deliveries that were not kept, the other nodes of the group,
-    the warnings, and the written names.
+    the warnings, and the running configuration.
     """
     try:
         parse_selection(request)
@@ -304,7 +310,7 @@ def _try_deliveries(
         raise CommandError(str(error), 2) from error
     except StoreError as error:
         raise CommandError(error.format_for_terminal(), 3) from error
-    return sorted(trials, key=lambda item: (item.accepted_at, item.id)), unstored, others, warnings, names
+    return sorted(trials, key=lambda item: (item.accepted_at, item.id)), unstored, others, warnings, running.config
 
 
 async def _try_stores(
@@ -334,7 +340,10 @@ async def _try_stores(
                     if request["kind"] == "delivered":  # an item or a row that is not sent overwrites nothing
                         unsent.update(trial.row for trial in checked if not trial.rows)
                         unsent.update(trial.row for trial in checked for row in trial.rows if row.kind == "outdated")
-                    trials += [replace(trial.with_address(services, redactor), repeat=None) for trial in found]
+                    trials += [
+                        replace(trial.with_address(services, redactor), repeat=None, effects=list_effects([marked]))
+                        for trial, marked in zip(found, checked, strict=True)
+                    ]
                 sent = [item for item in items if item.row not in unsent]
                 warnings += reader.query(read_warnings, running, sent, trials[first:])
     return trials, unstored, warnings + remarks.list_warnings()
@@ -445,6 +454,7 @@ def _print_counts(response: _Trials) -> None:
         warning = ", and may fail again" if verdict == "same" and may_fail_again else ""
         words = _LEFT_OUT_WORDS.get(verdict) if response["only_changed"] else None
         print_line(f"{n} {words or VERDICT_WORDS[verdict]}{warning}")
+    print_lines(describe_effects(response["effects"]))
     if count := response["partly_compared"]:
         print_line(f"! {count} with the same content were made of another message, whose steps could not run again")
     print_lines(response["warnings"], prefix="! ")

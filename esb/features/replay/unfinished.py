@@ -108,7 +108,9 @@ def read_command(db: sqlite3.Connection, run: ReplayRun, redactor: Redactor, nam
     words = [selection_command(selection, "replay")]
     if "process_again" in selection and "ids" in selection:
         words += list_selection_options(selection)
-    flags = [f"--{name.replace('_', '-')}" for name in ("changed", "process_again") if name in selection]
+    flags = [
+        f"--{name.replace('_', '-')}" for name in ("changed", "process_again", "replace_edits") if name in selection
+    ]
     flags += [f"--cause {shlex.quote(name)}" for name in selection.get("causes", ())]
     return " ".join([*words, f"--through {run.through}", *flags])
 

@@ -1,6 +1,7 @@
 """`held replay`, `messages replay` and `waiting replay`. Each command of these groups imports this module, so the
 planning in `planned_commands.py` is imported late."""
 
+import os
 import shlex
 from collections.abc import Mapping
 from pathlib import Path
@@ -12,6 +13,7 @@ from msgspec.structs import replace
 
 from esb.admin.held.outcome_words import describe_halts
 from esb.admin.messages.message_words import summarize_dropped
+from esb.admin.repair.effect_words import describe_effects
 from esb.cli.bus_config import find_bus
 from esb.cli.client import call_api
 from esb.cli.connection import BusConfig
@@ -35,7 +37,9 @@ from esb.cli.repair.selection import (
     selection_options,
 )
 from esb.cli.terminal import print_line, print_lines
+from esb.features.replay.consent import confirm_doubles
 from esb.features.replay.defaults import DEFAULT_RATE, DEFAULT_WAIT, MISSING_HINT, ReplayOptions, list_repeatable
+from esb.redaction import printable
 lazy from esb.admin.messages.message_trace import trace_message
 lazy from esb.admin.monitoring.status import read_status
 lazy from esb.admin.request_parsing import selection_command
@@ -63,6 +67,10 @@ def send_again(
     )
     if options.overwrite:
         request["keep_newer"] = False
+    if os.isatty(0) and not options.diff:
+        preview = call_api(config, send_message_again, {**request, "dry": True}, local=False)
+        confirm_doubles(preview["effects"])
+        request["configuration"] = preview["configuration"]
     response = call_api(config, send_message_again, request, local=False)
     if options.diff and response["trial"]["sent"]:
         guard = f"--configuration {response['configuration'][:12]}"
@@ -99,6 +107,8 @@ def _print_result(response: SentAgain) -> None:
     print_line(f"{response['sent'][0]} is sent again" if response["sent"] else response["trial"]["id"])
     is_same = response["trial"]["verdict"] == "same"
     print_lines(["same content as before"] if is_same else response["trial"]["details"], prefix="    ")
+    print_lines(map(printable, response["trial"]["address"]), prefix="    ")
+    print_lines(describe_effects(response["effects"]))
     print_lines(response["warnings"], prefix="! ")
     print_outcomes(response)
     print_lines((f"{item['id']}: {item['reason']}" for item in response.get("held_again", ())), prefix="! ")
@@ -159,6 +169,7 @@ replay_options = combine_options(
     type=click.Path(dir_okay=False, path_type=Path),
     help="With --process-again: write the deliveries at wrong targets to this CSV file.",
 )
+@click.option("--replace-edits", is_flag=True, help="With --process-again: also replace what was corrected by hand.")
 @click.option("--first-time", is_flag=True, help="Leave out messages that were already replayed.")
 @click.option("--configuration", metavar="HASH", help="With an ID or a key: only if this configuration still runs.")
 @why_option
@@ -180,11 +191,13 @@ def replay_messages(
     if process_again:
         if options.through != "now" or which["changed"] or which["first_time"]:
             raise click.UsageError("--process-again does not go with --through, --changed or --first-time")
-        if not (name or any(which.values())):
+        if not (name or any(value for option, value in which.items() if option != "replace_edits")):
             raise click.UsageError("name a message by its ID or key, or select many with --route, --target or --since")
         command = _format_command(name, {**which, "process_again": True, "overwrite": options.overwrite})
         run_again(file, {**which, "name": name}, options, as_json=as_json, command=command, wrong=wrong_list)
         return
+    if which.pop("replace_edits"):
+        raise click.UsageError("--replace-edits needs --process-again")
     if wrong_list is not None or options.causes:
         raise click.UsageError(f"{'--cause' if options.causes else '--wrong-list'} needs --process-again")
     if name is not None:

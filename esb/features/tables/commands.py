@@ -435,6 +435,7 @@ def update(**options: Any) -> None:
 @seen_option
 @click.option("--delivered", is_flag=True, help="Instead process the earlier messages again.")
 @click.option("--overwrite", is_flag=True, help="With --delivered: also send what a newer value has replaced.")
+@click.option("--replace-edits", is_flag=True, help="With --delivered: also replace what was corrected by hand.")
 @click.option("--since", help="With --delivered: only messages accepted from this time on, such as 3d.")
 @click.option("--until", help="With --delivered: only messages accepted up to this time.")
 @_reason_option
@@ -444,8 +445,8 @@ def replay(delivered: bool, overwrite: bool, since: str | None, until: str | Non
         if any([options.pop("seen"), options.pop("configuration")]):
             raise click.UsageError("--delivered makes its own preview, so it takes neither --seen nor --configuration")
         process_change_again(overwrite=overwrite, since=since, until=until, **options)
-    elif overwrite:
-        raise click.UsageError("--overwrite needs --delivered")
+    elif options.pop("replace_edits") or overwrite:
+        raise click.UsageError(f"{'--overwrite' if overwrite else '--replace-edits'} needs --delivered")
     elif since or until:
         raise click.UsageError("--since and --until need --delivered")
     else:

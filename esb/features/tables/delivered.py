@@ -6,6 +6,7 @@ from functools import partial
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints.declarations import get, post
+from esb.admin.repair.effects import without_addresses
 from esb.admin.request_parsing import parse_time
 from esb.errors import ConfigError
 from esb.features.drafts.draft import actor_of
@@ -67,6 +68,8 @@ async def preview_after_change(control: ControlBus, request: AfterChangeRequest)
     since = await _find_start(control, table, request)
     async with _open_change(control, table, request["change"], since) as change:
         preview = await find_differences(control, request, change)
+    if request.get("withhold"):
+        preview["effects"] = without_addresses(preview["effects"])
     return preview if may_name_messages(request, table) else {**preview, "findings": [], "examples": []}
 
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 
+from esb.admin.repair.effect_words import describe_effects
 from esb.cli.output import print_table
 from esb.cli.terminal import print_line, print_lines
 from esb.errors import counted
@@ -170,5 +171,6 @@ def print_affected(response: Affected) -> None:
     print_line(f"waiting deliveries with old values: {response['outdated']}")
     print_lines(response["notes"], prefix="  ")
     print_line(f"held messages that would be different: {response['held']}")
+    print_lines(describe_effects(response["effects"]), prefix="  ")
     if response["examples"]:
         print_line(f"  {_format_messages(response['examples'])}")

@@ -6,6 +6,7 @@ from esb.admin.api.merge_rules import Identity
 from esb.admin.api.payload_fields import Entry, PayloadMark
 from esb.admin.changes.impact_view import ImpactJson
 from esb.admin.held.outcome_counts import Counts
+from esb.admin.repair.effect_words import EffectJson
 from esb.admin.serializers import TargetWaiting, WithLater, WithSeen
 
 DraftState = Literal["open", "submitted", "scheduled"]
@@ -351,6 +352,7 @@ class Affected(WithSeen):
     configuration: str
     outdated: int
     held: int
+    effects: list[EffectJson]
     replayed: int
     replay_outcomes: Counts
     replays_running: int

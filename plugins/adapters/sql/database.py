@@ -55,6 +55,13 @@ _OF_A_PARAMETER: Final = (UNREADABLE_STRING, "22021", "22025", "2201B", "2201W",
 """Also a character that no stored text has, a wrong pattern, and a negative LIMIT or OFFSET."""
 _EACH_QUOTED: Final = re.compile("[\"'«»](.*?)[\"'«»]", re.DOTALL)
 _ALL_QUOTED: Final = re.compile("[\"'«»](.*)[\"'«»]", re.DOTALL)
+_CONSTRAINT: Final = re.compile(
+    r"CHECK constraint failed: (.{1,80})"  # SQLite, which gives the condition of one without a name
+    r'|(?:new row for|duplicate key|insert or update on) [\w ".]+ violates [a-z ]+ constraint "([^"]+)"'  # PostgreSQL
+    r"|CONSTRAINT `([^`]+)` failed"  # MariaDB
+    r"|Check constraint '([^']+)' is violated"  # MySQL
+)
+"""The name in the message of a broken constraint. No value of the row comes before it."""
 
 
 class UnclearError(Unavailable):
@@ -281,10 +288,17 @@ def error_of(state: str, message: str) -> DeliveryError:
         return UnclearError(message)
     if state.startswith(_NOT_ABOUT_THE_ROW) and state not in _ABOUT_THE_ROW:
         return with_outage_words(Unavailable("the database answered"), message)
-    text = "the database refuses the row"
+    text = describe_refusal(message)
     if state in _OF_A_PARAMETER:
         return ParameterRefused(text).quoting(message)
     return bad_value(text).quoting(message).with_invalid_values(*_quoted_values(state, message))
+
+
+def describe_refusal(message: str) -> str:
+    """Says that a database refuses a row, with the name of the constraint if its message has one."""
+    found = _CONSTRAINT.match(message)
+    name = f" by its constraint {''.join(filter(None, found.groups()))}" if found else ""
+    return f"the database refuses the row{name}"
 
 
 def _quoted_values(state: str, message: str) -> list[str]:

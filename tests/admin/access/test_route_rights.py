@@ -229,7 +229,7 @@ async def test_the_right_to_replay_is_enough_to_send_a_message_again_on_its_page
     page = lxml.html.fromstring(await bus.text(f"/ui/process-again?id={delivered}"))
     form = page.find(".//main").forms[-1]
     assert form.fields["configuration"] == bus.harness.bus.config.hash
-    response = await bus.client.post(form.action, data={**form.fields, "reason": "lost"})
+    response = await bus.client.post(form.action, data={**form.fields, "reason": "lost", "add": "1"})
     assert "is sent to shop-erp again" in await response.text()
 
 

@@ -149,8 +149,8 @@ async def test_a_failed_called_route_holds_its_caller_despite_miss() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("step", ["", enrich("route:outer")])
-@pytest.mark.parametrize(("target", "counts"), [(NAMED, [2, 1]), ("", [3])])
-async def test_only_named_words_divide_the_groups(step: str, target: str, counts: list[int]) -> None:
+@pytest.mark.parametrize("target", [NAMED, ""])
+async def test_the_words_of_a_target_divide_the_groups(step: str, target: str) -> None:
     said = [
         'The limit of "Ann" for SO-17 is reached.',
         'The limit of "Bo" for SO-x9 is reached.',
@@ -160,7 +160,7 @@ async def test_only_named_words_divide_the_groups(step: str, target: str, counts
         for number in range(3):
             await send(bus, id=number)
         groups = await held(bus)
-        assert [group["count"] for group in groups] == counts
+        assert [group["count"] for group in groups] == [2, 1]
         assert not any(word in group["group"] for group in groups for word in ("limit", "period"))
         assert groups[-1]["reason"].endswith('its reason is "The period is closed."' if target else 'closed."')
 

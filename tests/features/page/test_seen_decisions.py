@@ -35,7 +35,7 @@ async def open_form(bus: PageBus, address: str) -> Any:
 
 
 async def submit(bus: PageBus, form: Any) -> str:
-    response = await bus.client.post(form.action, data={**form.fields, "reason": "checked"})
+    response = await bus.client.post(form.action, data={**form.fields, "reason": "checked", "add": "1"})
     return str(html.fromstring(await response.text()).text_content())
 
 

@@ -89,5 +89,6 @@ async def test_an_outage_is_finished_on_a_phone(browser: Browser, tmp_path: Path
         await tab.get_by_text("Has erp lost it?").click()
         await check_accessibility(tab)
         await take_screenshots(tab, "send-again")
+        await tab.get_by_label("Add it at erp").check()
         await tab.get_by_role("button", name="Send again").click()
         await expect(tab.get_by_text("again, with the same content")).to_be_visible()

@@ -44,7 +44,7 @@ async def test_the_button_at_a_target_sends_only_the_changed_ones_and_only_once(
         assert LIST in await plant.get("/ui/targets/erp")
         form = form_of(await plant.get(LIST))
         for name in ("first", "second"):
-            await plant.post(LIST, **form | {"name": name})
+            await plant.post(LIST, **form | {"name": name, "add": "1"})
             await finish_replays(plant)
             assert await plant.taken() == ["WRONG", "B2", "WRONG", "A1", "A1"]
         assert (await plant.get("/process-again?target=erp"))["different"] == {}

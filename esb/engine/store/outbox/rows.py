@@ -574,7 +574,8 @@ def part_line(trace: bytes | None) -> int | None:
 
 _RULE = re.compile(r"(?:; it is .*)?(?: \(and \d+ more\))?$", re.DOTALL)
 _VARIES = re.compile(
-    r"\"[^\"]*\"?|'[^']*'|[0-9a-f]{8}-[0-9a-f-]{27}|\b(?:pii|phi|pci|secret|hidden):[0-9a-f]{8}"
+    r"(?P<name>\bconstraint [\w.]+)"
+    r"|\"[^\"]*\"?|'[^']*'|[0-9a-f]{8}-[0-9a-f-]{27}|\b(?:pii|phi|pci|secret|hidden):[0-9a-f]{8}"
     r"|\b0x[0-9A-Fa-f]+|(?<!status )(?<!\d)\d+"
 )
 
@@ -582,11 +583,11 @@ _VARIES = re.compile(
 def fingerprint(reason: str, prefix: str = "") -> str:
     """Returns the part of a reason that similar errors share.
 
-    Numbers (except a status), ids, pseudonyms and quoted texts are left out, and so are the value that broke a rule and
-    the number of other broken rules. Of the words of a target only a named cause counts.
+    Numbers (except in a status or the name of a constraint), ids, pseudonyms and quoted texts are left out, and so are
+    the value that broke a rule and the number of other broken rules. The words of a target count as a hash.
     """
     short = without_words(reason).replace(f"{NO_REPLY}: quarantined: ", "")
     without_value = _RULE.sub("", short[:300])
-    pattern = _VARIES.sub("#", without_value)
+    pattern = _VARIES.sub(lambda found: found["name"] or "#", without_value)
     common = pattern[:100].strip() + cause_mark(reason)
     return f"{prefix} {common}".strip() if prefix else common

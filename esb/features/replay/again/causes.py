@@ -32,7 +32,6 @@ from esb.engine.routing.plan_context import decisions_to_show
 from esb.engine.routing.purpose import planning_with
 from esb.engine.store.config_changes import MAX_CHANGES, TABLE_CHANGE, RecordedChange, read_history
 from esb.engine.store.outbox.engine_queries import definition
-from esb.engine.store.outbox.newer_values import NewerValues
 from esb.errors import ConfigError
 from esb.groups import group_by
 from esb.message.bodies.diff import changed_values
@@ -113,7 +112,7 @@ async def open_choice(control: ControlBus, request: Mapping[str, Any]) -> AsyncI
     changes = await control.query(read_history, MAX_CHANGES)
     changes = [item for item in reversed(changes) if item.plan.before != item.plan.after]
     async with AsyncExitStack() as stack:
-        yield ChosenCauses(ChangeHistory(control, changes, stack), control.config, request)
+        yield ChosenCauses(ChangeHistory(control, changes, stack), request)
 
 
 class ChangeHistory:
@@ -328,11 +327,10 @@ def _find_spans(trace: Mapping[int, Mapping[str, Any]], start: int) -> list[Span
 class ChosenCauses:
     """Finds the causes of findings, and limits the findings by the `causes` and `declined` of one request."""
 
-    def __init__(self, history: ChangeHistory, config: Config, request: Mapping[str, Any]) -> None:
+    def __init__(self, history: ChangeHistory, request: Mapping[str, Any]) -> None:
         self._history = history
         self._chosen = set(request.get("causes") or ())
         self._declines = bool(request.get("declined"))
-        self._overwriting = set(NewerValues(config).exact_targets)
         self._known: dict[int, _KnownCauses] = {}
         self.needs_large_batches = history.is_large
         """Whether `explain` takes much time for a batch, however small that is."""
@@ -354,17 +352,10 @@ class ChosenCauses:
         groups = groupby(compared.differences, lambda item: family.head_of(item.member))
         return [self._history.make_case(family, head, list(group)) for head, group in groups]
 
-    def is_repeat(self, item: DeliveryDifference) -> bool:
-        """Whether a target that does not overwrite would get the message a second time."""
-        if not item.is_sent or item.sent is None or item.target in self._overwriting:
-            return False
-        delivered = [(sent.delivery.target, sent.delivery.nr) for sent in item.member.sent if sent.state == "delivered"]
-        return (item.target, item.sent.delivery.nr) in delivered
-
     def includes(self, item: DeliveryDifference, causes: Sequence[CausingChange]) -> bool:
         if self._chosen:
             return not causes or any(cause.name in self._chosen for cause in causes)
-        return not (self._declines and self.is_repeat(item))
+        return not (self._declines and item.is_doubling)
 
     async def narrow(self, batch: Sequence[Compared]) -> list[Compared]:
         """Reduces a batch to the differing deliveries that the chosen configuration changes have caused.

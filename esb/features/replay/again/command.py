@@ -12,6 +12,7 @@ import click
 
 from esb.admin.api.merge_rules import gaps_of
 from esb.admin.endpoints.declarations import Handler
+from esb.admin.repair.effect_words import describe_effects
 from esb.cli.bus_config import find_bus
 from esb.cli.client import call_api
 from esb.cli.connection import BusConfig
@@ -25,8 +26,8 @@ from esb.features.replay.again.report import (
     CauseJson,
     Finding,
     add_preview,
+    describe_cause,
     describe_declined,
-    describe_effects,
     list_choices,
     list_examples,
     wrong_csv,
@@ -97,7 +98,7 @@ def _print_causes(preview: AgainPreview, choices: Sequence[CauseJson], command: 
         print_line(f"cause {number}: {moment:%Y-%m-%d %H:%M}, {cause['about']}", err=err)
         examples = [line for item in list_examples(preview, cause) for line in _format_finding(item)]
         advice = format_next(f"{command} --cause {cause['name']}", "to send these")
-        print_lines([describe_effects(cause), *examples, advice], prefix="    ", err=err)
+        print_lines([describe_cause(cause), *examples, advice], prefix="    ", err=err)
 
 
 def _ask_for_causes(choices: Sequence[CauseJson]) -> list[str]:
@@ -131,7 +132,7 @@ def read_preview(
     config: BusConfig, fields: Mapping[str, Any], limit: int | None, handler: Handler[Any, AgainPreview]
 ) -> AgainPreview:
     """Reads all pages of a preview, and joins them."""
-    fields = {**fields, "limit": limit}
+    fields = {**fields, "limit": limit, "replace_edits": "1" if fields.get("replace_edits") else None}
     preview = call_api(config, handler, fields, local=False)
     while preview["after"]:
         print_line(f"{preview['compared']} compared so far", err=True)
@@ -161,7 +162,11 @@ def _send(
     """Starts the replay of a preview after confirmation, and returns its final state, or None if nothing is to send."""
     if not is_start_needed(config, preview):
         return None
-    if preview["ready"] and os.isatty(0) and not click.confirm("Send what is different or missing?", err=True):
+    is_doubling = any(item["needs_consent"] for item in preview["effects"])
+    question = "Send what is different or missing" + (
+        ", although what was sent before may stay?" if is_doubling else "?"
+    )
+    if preview["ready"] and os.isatty(0) and not click.confirm(question, err=True):
         raise CommandError("nothing was sent", 1)
     request = cast(ProcessAgainRequest, {**selection, "name": secrets.token_hex(6)})
     request |= {"rate": options.rate, "wait": options.wait, "reason": options.why, "keep_newer": not options.overwrite}
@@ -195,6 +200,9 @@ def print_preview(preview: AgainPreview, list_hint: str = "", *, has_examples: b
         (preview["left_out"], "! {} left out: {}"),
     ]
     print_lines(text.format(count, name) for counts, text in sums for name, count in counts.items())
+    if preview["edited"]:
+        print_line("! to replace the corrections by hand with the new result, add --replace-edits")
+    print_lines(describe_effects(preview["effects"]))
     if not preview["ready"]:
         print_line("nothing to send")
     elif preview["ready"] > 1:
@@ -207,4 +215,4 @@ def _format_finding(item: Finding) -> list[str]:
     verdict = ": ".join(filter(None, (KIND_WORDS[item["kind"]], item["target"])))
     note = f"({item['note']})" if item["note"] else ""
     title = "  ".join(filter(None, (item["message"], keys, item["row"], verdict, note)))
-    return [title, *(f"    {line}" for line in item["details"])]
+    return [title, *(f"    {line}" for line in (*item["details"], *map(printable, item["address"])))]

@@ -7,6 +7,7 @@ from typing import Annotated, Final, TypedDict
 from esb.admin.api.merge_rules import Cursors, Identity, Latest, OldestFirst, merge_values
 from esb.admin.api.name_fields import TargetName
 from esb.admin.api.payload_fields import Reason
+from esb.admin.repair.effect_words import EffectJson
 from esb.admin.repair.kinds import Kind
 from esb.message.csv.csv_formulas import write_list
 
@@ -25,7 +26,7 @@ KIND_WORDS: Final[Mapping[Kind, str]] = {
 class Finding(TypedDict):
     """One delivery that would now be different, is missing, went to a wrong target, or is left out.
 
-    `id` names the delivery, or else its message. `row` is a position in a file. Only `details` has values.
+    `id` names the delivery, or else its message. `row` is a position in a file. `details` and `address` have values.
     """
 
     id: str
@@ -38,6 +39,7 @@ class Finding(TypedDict):
     kind: Kind
     note: str
     details: list[str]
+    address: list[str]
     causes: list[str]
 
 
@@ -71,6 +73,7 @@ class AgainPreview(TypedDict):
     `compared` counts messages, and `ready` those that a confirmation changes. The findings are counted by target, and
     `left_out` by reason. `overtaken` counts the different and missing ones that follow a later message of their key.
     While `after` is set, more messages follow. `causes` and their `examples` include those that are not chosen.
+    `edited` counts the deliveries that are left out because a person has corrected them.
     """
 
     compared: int
@@ -82,6 +85,8 @@ class AgainPreview(TypedDict):
     outdated: dict[TargetName, int]
     overtaken: dict[TargetName, int]
     left_out: dict[str, int]
+    edited: int
+    effects: list[EffectJson]
     findings: OldestFirst[Finding]
     causes: list[CauseJson]
     examples: list[Finding]
@@ -118,7 +123,7 @@ def describe_declined(choices: Sequence[CauseJson]) -> str:
     return f"esb has left out what would arrive a second time. To send it, add {flags}" if flags else ""
 
 
-def describe_effects(cause: CauseJson) -> str:
+def describe_cause(cause: CauseJson) -> str:
     effects = [
         f"{count} {'wrongly' if kind == 'wrong' else kind.replace('_', ' ')} at {target}"
         for kind, counts in cause["counts"].items()

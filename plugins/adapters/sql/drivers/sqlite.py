@@ -11,7 +11,14 @@ from pathlib import Path
 from typing import Any, Final
 
 from esb_plugins.adapters.sql.columns import Column
-from esb_plugins.adapters.sql.database import ConnectionLost, UnclearError, Values, bad_value, with_outage_words
+from esb_plugins.adapters.sql.database import (
+    ConnectionLost,
+    UnclearError,
+    Values,
+    bad_value,
+    describe_refusal,
+    with_outage_words,
+)
 from esb_plugins.adapters.sql.drivers.threaded import ThreadedDatabase
 from esb_plugins.adapters.sql.names import plain_path, split_name
 from esb_plugins.adapters.sql.statements import PARAMETER, Dialect, parameters
@@ -158,7 +165,7 @@ def sqlite_error(code: int, message: str) -> DeliveryError:
     """The error for a result code of SQLite."""
     code &= 0xFF
     if code in _REFUSALS or (code == sqlite3.SQLITE_ERROR and _WRONG_VALUE.search(message)):
-        return bad_value("the database refuses the row").quoting(message)
+        return bad_value(describe_refusal(message)).quoting(message)
     if code == sqlite3.SQLITE_ERROR and not _WRONG_SQL.search(message):
         return UnclearError(message)
     return with_outage_words(Unavailable("the database answered"), message)
