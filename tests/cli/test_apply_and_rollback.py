@@ -1,8 +1,9 @@
 """`esb apply`, `esb history` and `esb rollback` change the configuration of a running bus."""
 
 import asyncio
-import socket
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
+from threading import Thread
 from typing import Any
 
 import aiohttp
@@ -135,8 +136,8 @@ def test_deliveries_of_a_removed_target_go_where_the_plan_said(tmp_path: Path) -
 
 def test_a_configuration_may_wait_until_its_new_targets_answer(tmp_path: Path) -> None:
     shop = Shop(tmp_path, CONFIG)
-    with shop.running(), socket.create_server(("127.0.0.1", 0)) as bank:
-        port = bank.getsockname()[1]
+    with shop.running(), HTTPServer(("127.0.0.1", 0), BaseHTTPRequestHandler) as bank:
+        port = bank.server_port
         new = f'[target.bank]\nhttp = "POST http://127.0.0.1:{port}/in"\nsafe_to_repeat = true\n'
         there = shop.planned(CONFIG.replace('to = ["out"]', 'to = ["out", "bank"]') + new)
         before = shop.json("status")["hash"]
@@ -146,8 +147,9 @@ def test_a_configuration_may_wait_until_its_new_targets_answer(tmp_path: Path) -
         assert (output.exit_code, "S586" in output.output, "bank (" in output.output) == (1, True, True), output.output
         assert shop.json("status")["hash"] == before
         assert shop.planned(CONFIG.replace('to = ["out"]', 'to = ["out", "bank"]') + new) == there
+        Thread(target=bank.handle_request, daemon=True).start()
         output = shop.call("apply", there, "--probe")
-        assert output.exit_code == 0, output.output
+        assert (output.exit_code, "the login of bank is untested" in output.output) == (0, True), output.output
 
 
 @pytest.mark.parametrize("words", [("apply", "12345678"), ("rollback",)])

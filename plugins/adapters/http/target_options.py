@@ -6,7 +6,7 @@ from typing import Final, Literal
 
 from esb_plugins.adapters.http.address import check_origin, check_template
 from esb_plugins.adapters.http.body_secrets import check_fields
-from esb_plugins.adapters.http.call_url import ROOT, check_secret_place
+from esb_plugins.adapters.http.call_url import ROOT, check_secret_place, fixed_part, has_values, split_call
 from esb_plugins.adapters.http.options import FRAMING_HEADERS, HEADER_NAME
 from esb_plugins.adapters.http.outcome import OutcomeClass
 from esb_plugins.adapters.http.upload import Upload
@@ -64,6 +64,15 @@ class HttpTarget(Struct, frozen=True, forbid_unknown_fields=True):
     def passes_requests(self) -> bool:
         """Whether the method, the rest of the path and the query are those of the caller."""
         return self.http.startswith("*")
+
+    @property
+    def has_login_with_message(self) -> bool:
+        """Whether a login is in the headers or the part of the URL that only a message can complete."""
+        url = split_call(self.http)[1]
+        left_out = {name: text for name, text in self.headers.items() if has_values(text)}
+        if "authorization" in map(str.lower, [*left_out, *self.pass_headers]):
+            return True
+        return any("secret:" in text for text in (url.removeprefix(fixed_part(url)), *left_out.values()))
 
 
 def calls(options: HttpTarget, context: Context) -> list[Remote]:

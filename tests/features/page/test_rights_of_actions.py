@@ -10,6 +10,7 @@ from support.page_bus import PageBus, open_page_bus
 from support.users import USERS, bearer
 
 from esb import Reply
+from esb.admin.changes.target_probe import ProbeAnswer
 from esb.errors import Rejected, Unavailable
 
 CONFIG = """
@@ -66,16 +67,16 @@ async def test_an_order_key_is_hidden_like_the_field_that_it_is_made_of(tmp_path
 
 
 async def test_a_probe_gets_only_the_code_of_the_last_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def diagnose(spec: Any, services: Any, *last_error: str) -> tuple[bool, str]:
-        return False, " ".join(last_error)
+    async def probe(spec: Any, subject: str, services: Any) -> ProbeAnswer:
+        return ProbeAnswer("unproven", "it responds")
 
-    monkeypatch.setattr("esb.admin.operation.targets.diagnose_target", diagnose)
+    monkeypatch.setattr("esb.admin.operation.targets.probe_login", probe)
     async with open_page_bus(tmp_path, CONFIG + USERS) as bus:
         bus.harness.targets["erp"].answer(*[Unavailable(QUOTING)] * 9)
         await bus.harness.send("orders", "{}")
         await bus.harness.settled()
         said = (await post(bus, "otto", "/probe", target="erp"))["said"]
-    assert said == "D410 the target has an error at the moment"
+    assert said == "it responds. A waiting delivery failed with D410 the target has an error at the moment"
 
 
 async def test_an_operator_without_the_right_can_waive_a_rule_with_quotes_in_its_name(tmp_path: Path) -> None:
