@@ -240,7 +240,7 @@ class Administrator:
         text = await self.save_draft(self.new_text())
         values = {
             "id": [dead], "ids": [dead], "kind": ["dead"], "route": ["orders"], "target": ["erp"], "name": ["orders"],
-            "scope": ["route"], "table": ["plants.csv"], "change": [change],
+            "scope": ["route"], "table": ["plants.csv"], "change": [change], "setting": ["target.erp.off"],
             "draft": [row["draft"], text["draft"]], "revision": [text["revision"]], "body": [encode(no=1, code="B")],
             "given": ["{}"], "expect": ["{}"], "place": [str(self.bus.bus.config.folder / self.new_name())],
         }  # fmt: skip

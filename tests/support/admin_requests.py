@@ -45,7 +45,7 @@ async def prepare_values(bus: TableBus, token: str) -> dict[str, list[Any]]:
         "name": ["orders", "cases", "terms"], "scope": ["route"], "table": ["insured.csv", "plants.csv", "wards.csv", "terms.csv", "partners.csv"],
         "draft": [(await bus.draft("plants.csv", code="B", plant="Bern"))["id"], text["draft"]], "revision": [1],
         "change": [changes[0]["id"]], "body": [encode(**message)], "given": ["{}"],
-        "expect": ["{}"], "place": [str(bus.bus.config.folder / "copy")],
+        "expect": ["{}"], "setting": ["target.erp.off"], "place": [str(bus.bus.config.folder / "copy")],
     }  # fmt: skip
 
 

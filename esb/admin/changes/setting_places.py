@@ -13,9 +13,9 @@ from esb.errors import Problem
 
 
 class SettingRequest(TypedDict):
-    """`place` is the path of a key, such as `target.erp.off`."""
+    """`setting` is the path of a key, such as `target.erp.off`."""
 
-    place: str
+    setting: str
 
 
 class SettingPlace(TypedDict):
@@ -32,13 +32,13 @@ class SettingPlace(TypedDict):
 async def find_setting(control: ControlBus, request: SettingRequest) -> SettingPlace:
     """Says in which cell of a table, or in which line of a file, a setting is written."""
     config = control.require_bus().config.written
-    place = _follow_connection(config, request["place"])
+    place = _follow_connection(config, request["setting"])
     kind, _, rest = place.partition(".")
     name, _, key = rest.partition(".")
     row = config.rows.get(name)
     if row is None or kind not in row.kinds:
         if kind not in config.raw_values:
-            raise NotFound(f"the configuration has no setting {request['place']!r:.80}")
+            raise NotFound(f"the configuration has no setting {request['setting']!r:.80}")
         return _find_line(config, *place.split("."))
     column = _find_column(config, row, kind, key)
     if not column:

@@ -81,7 +81,7 @@ async def show_text(page_request: PageRequest) -> web.Response:
 async def show_setting(page_request: PageRequest) -> web.Response:
     """Leads to the cell of a setting, or offers a draft of the file that has it."""
     place = page_request.request.query.get("place", "")
-    found = await page_request.get(find_setting, SettingRequest(place=place))
+    found = await page_request.get(find_setting, SettingRequest(setting=place))
     if found["table"]:
         grid = url("/ui/tables", found["table"], "edit", q=found["row"])
         return page_request.redirect(f"{grid}#{urlencode({'name': found['row'], 'column': found['column']})}")

@@ -44,7 +44,7 @@ async def test_a_setting_is_found_in_the_row_or_in_its_template_and_offered_with
     async with open_page_bus(tmp_path, TEXT, WITH_OFF) as bus:
 
         async def find(place: str) -> tuple[str, str]:
-            response = await bus.client.get("/config/setting", params={"place": place}, headers=bearer("otto"))
+            response = await bus.client.get("/config/setting", params={"setting": place}, headers=bearer("otto"))
             found = await response.json()
             return found["column"], found["file"] and TEXT.splitlines()[found["line"] - 1]
 
