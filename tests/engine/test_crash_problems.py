@@ -61,7 +61,7 @@ async def test_a_deadly_body_is_refused_whatever_its_query_and_each_refusal_is_a
         (crash,) = await read_problems(running_bus)
         assert crash["title"] == "esb has crashed with a message of route orders"
         assert "died 3 times" in crash["reason"]
-        acknowledge = crash["commands"][0].split()[1:]
+        acknowledge = crash["remedies"][-1]["command"].split()[1:]
         await typed(tmp_path, *acknowledge)
         assert await is_green(tmp_path)
         assert await post(port, "fatal", "?attempt=3") == 422

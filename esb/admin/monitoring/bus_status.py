@@ -107,6 +107,7 @@ class ShownProblem(TypedDict):
     reason: str
     code: str
     command: str
+    remedies: Remedies
     since: str | None
     parts: list[str]
     line: Identity[str]

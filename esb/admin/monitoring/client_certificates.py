@@ -62,7 +62,7 @@ async def certificate_problems(control: ControlBus) -> list[ProblemJson]:
             "state": "degraded",
             "title": item["title"],
             "reason": item["reason"],
-            "command": item["command"],
+            "remedies": item["remedies"],
         }
         for item, is_due in await _list_expiring(control)
         if is_due

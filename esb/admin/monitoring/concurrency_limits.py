@@ -120,10 +120,11 @@ def _may_queue_inside(spec: TargetSpec) -> bool:
 def _describe(spec: TargetSpec, keys: Sequence[str], names: Names) -> InformationJson:
     name = names.shown("target", spec.name)
     limit = f"concurrency = {spec.concurrency}" if "concurrency" in keys else "the number of its connections"
+    advice = f"raise {' and '.join(keys)} in [target.{name}]"
     raising = [change_setting(f"Raise {key}", "target", name, key) for key in keys]
     return {
         "component": f"target.{spec.name}",
         "title": f"The backlog of target {name} grows",
-        "reason": f"{limit} limits it. If the partner takes more at once, raise {' and '.join(keys)}",
+        "reason": f"{limit} limits it. If the partner takes more at once, {advice}",
         "remedies": [READ_MANUAL.of(topic="throttler"), *raising],
     }

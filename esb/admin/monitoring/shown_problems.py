@@ -34,6 +34,7 @@ def with_all_problems(status: BusStatus) -> BusStatus:
             "reason": item.reason,
             "code": item.code,
             "command": item.command,
+            "remedies": list(item.remedies),
             "since": item.since,
             "parts": list(item.parts),
             "line": line,

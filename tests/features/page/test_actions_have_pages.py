@@ -128,3 +128,16 @@ def test_a_name_stays_one_word_of_a_command_and_one_part_of_an_address() -> None
     remedy = remedies.RESUME.of(scope="target", name="a b/../c?")
     assert remedy["command"] == "esb resume target 'a b/../c?'"
     assert remedy["page"] == "/ui/targets/a%20b%2F..%2Fc%3F"
+
+
+@pytest.mark.slow
+def test_no_entry_of_the_status_has_a_command_in_place_of_remedies() -> None:
+    texts = {str(file): file.read_text() for file in (ROOT / "esb").rglob("*.py")}
+    trees = {name: ast.parse(text) for name, text in texts.items() if '"component": ' in text}
+    entries = [
+        (name, {key.value for key in node.keys if isinstance(key, ast.Constant)})
+        for name, tree in trees.items()
+        for node in ast.walk(tree)
+        if isinstance(node, ast.Dict)
+    ]
+    assert [name for name, keys in entries if {"component", "command"} <= keys and "remedies" not in keys] == []

@@ -42,7 +42,7 @@ ROWS = f"{COLUMN},kg,to,note\nroad,> 0,{TARGET},{REASON}\n"
 FIND_CUT_OFF = """() => [document.documentElement, ...document.querySelectorAll("main :is(.table, .map, .picture, th, td)")]
     .filter(item => item.scrollWidth > item.clientWidth + 1)
     .map(item => item.ariaLabel ?? item.textContent.slice(0, 60))"""
-WITHOUT_TABLES = re.compile(r"/(download|cells)$|{id}/plan$|/ui/workbench|/ui/problems/")
+WITHOUT_TABLES = re.compile(r"/(download|cells)$|{id}/plan$|/ui/workbench|/ui/problems/|/ui/setting")
 """Files, data for scripts, and forms without any table. The plan of a draft is costly, and looks like any plan."""
 SCROLL_BAR_PX = 15
 """A browser without windows draws none."""
