@@ -11,11 +11,11 @@ from esb.config.sections.waivers import GUESS_WARNING
 from esb.config.tools.error_pages import code_title
 from esb.dry_run.replan import ReplanResult
 from esb.engine.store.outbox.rows import fingerprint
+from esb.message.causes import name_state
 
 MAX_CAUSE_CHARS: Final = 95
 """Less than a fingerprint has, so that no cause ends within a word."""
 _LIST_INDEX: Final = re.compile(r"\[\d+\]")
-_STATE_WORDS: Final = frozendict({"unmatched": "parked", "dead": "kept as a dead letter"})
 
 
 class Destination(Struct, frozen=True):
@@ -41,7 +41,7 @@ class Destination(Struct, frozen=True):
         """Returns the destination as a verb phrase, such as "go to erp" or "be dropped (has not paid)"."""
         if self.targets:
             return f"{go} {self}"
-        return f"{be} {_STATE_WORDS.get(self.state, self.state)}" + f" ({self.why})" * bool(self.why)
+        return f"{be} {name_state(self.state)}" + f" ({self.why})" * bool(self.why)
 
 
 def end_of(result: ReplanResult) -> Destination:

@@ -110,6 +110,11 @@ _SENTENCES: Final[Mapping[RecordKind, Sequence[_Sentence]]] = {
 """The sentences of all releases, in the words of each. They stay as they are when the bus gets other words."""
 
 
+def name_state(state: str) -> str:
+    """The word for a stored state in a sentence. All that waits for a person is "held", and its reason says why."""
+    return "held" if state in ("dead", "parked", "quarantined", "unmatched") else state
+
+
 def derive_facts(kind: RecordKind, state: str, text: str) -> Facts:
     """Derives the machine-readable cause and the related id from a reason that an earlier release stored or sent as
     text.

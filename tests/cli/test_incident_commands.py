@@ -89,7 +89,7 @@ def test_waiting_replay_keeps_a_correction_and_parks_an_unwanted_delivery(tmp_pa
         uid, _ = (shop.accepted("orders", json.dumps({"id": number})) for number in (1, 2))
         (tmp_path / "routes.toml").write_text(config.replace("{ map", '{ keep = "body.id > 1", reason = "no" }, { map'))
         shop.json("apply", "--yes")
-        assert "1 parked (no longer meant for this target): order 1" in shop.call("waiting", "replay", "erp").stderr
+        assert "1 held (no longer meant for this target): order 1" in shop.call("waiting", "replay", "erp").stderr
         (tmp_path / "corrected").write_text('{"id":1,"plant":"C3"}')
         shop.json("held", "edit", f"{uid}.erp", str(tmp_path / "corrected"), "--reason", "by phone")
         shop.json("held", "release", f"{uid}.erp")

@@ -209,7 +209,7 @@ def test_the_effects_are_sentences_and_name_messages_by_their_keys(tmp_path: Pat
         "3 of the last 3 messages would change, and 1 of them would fail",
         "route orders (sales@example.org): 2 messages would be dropped (has not paid) instead of going to bank",
         "    for example order 4712; order 4711",
-        "route orders (sales@example.org): 1 message would fail and be parked (no case is true)",
+        "route orders (sales@example.org): 1 message would fail and be held (no case is true)",
         "    no case is true",
         "    for example order 4713",
     ]

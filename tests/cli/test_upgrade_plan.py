@@ -235,7 +235,7 @@ def test_times_ids_counters_and_encrypted_fields_make_no_difference(jobs: Shop) 
         ("int(body.n) * 2", "int(body.n) * 9", "lines", "go to bulk with different content"),
         ("int(body.n) * 2", "body.n == 'bad' ? 0 : int(body.n) * 2", "lines", "no longer fail, and go to bulk, erp"),
         ("int(body.n) * 3", "body.n == '2' ? 0 : int(body.n) * 3", "sized", "go to rows with different content"),
-        ("int(body.n) * 3", "int(body.n == '5' ? 'x' : body.n) * 3", "sized", "fail and be quarantined"),
+        ("int(body.n) * 3", "int(body.n == '5' ? 'x' : body.n) * 3", "sized", "fail and be held"),
         ("customers/{body}", "customers/{body + 1}", "invoices", "differ in the address of a request to find"),
         ("'north'", "'south'", "invoices", "differ in headers of a request to find"),
         ("body.id * 5", "body.id * 6", "invoices", "go to erp with different content"),

@@ -386,7 +386,7 @@ async def test_a_subscriber_is_left_out_only_if_its_events_change() -> None:
 async def test_a_failure_behind_a_changed_event_is_found(way: str) -> None:
     impact, lines = await plan(PUBLISHER + FAILING_SUBSCRIBERS[way])
     assert impact["counts"]["fails"] == 2
-    assert has(lines, "fail in route billing behind a topic and be parked")
+    assert has(lines, "fail in route billing behind a topic and be held")
 
 
 async def test_a_subscriber_that_has_failed_before_is_no_new_failure() -> None:

@@ -44,7 +44,7 @@ INTERIM_LEFT = {
 TARGETS_LEFT = {
     "order": "target wms leaves behind: 1 order key",
     "waiting": "target wms leaves behind: .*1 waiting delivery",
-    "groups": "route events leaves behind: 1 open group. Hint: .* can be parked",
+    "groups": "route events leaves behind: 1 open group. Hint: .* can be held",
     "pauses": "target mailer leaves behind: 1 pause",
 }
 NOT_MOVED = {

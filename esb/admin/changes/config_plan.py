@@ -185,7 +185,7 @@ def build_plan(
     can_apply = running.running and not refused
     if moves and not can_apply:
         why = "this change needs a restart" if running.running else "the bus is stopped"
-        raise BadMove("C455", f"--move: {why}. Only esb apply can move waiting deliveries. A start parks them")
+        raise BadMove("C455", f"--move: {why}. Only esb apply can move waiting deliveries. A start holds them")
     memory = describe_memory(before, after, register, SystemClock().now(), moved)
     return {
         "running": before.hash,
@@ -333,7 +333,7 @@ def describe_warnings(response: PlanJson) -> Iterator[str]:
         destination = (
             f"they are sent to {item['to']}"
             if item["to"]
-            else (f"they are parked. To send them to another target, add --move {item['target']}=NAME")
+            else (f"they are held. To send them to another target, add --move {item['target']}=NAME")
         )
         waiting = counted(item["waiting"], "delivery waits", "deliveries wait")
         yield f"{waiting} for {item['target']}, which is removed: {destination}"

@@ -68,7 +68,7 @@ def _describe_group(
             yield (
                 f"the home of {routes} moves from node {home} to {group.node}, once a node of that name runs."
                 f" This memory stays behind: {memory}. So an earlier message that is sent again counts as new."
-                f" Deliveries that wait at {home} become dead letters if their target overwrites"
+                f" Deliveries that wait at {home} are held if their target overwrites"
             )
 
 

@@ -18,7 +18,7 @@ PARKED: Final = {
     "unwanted": "no longer meant for this target",
     "unclear": "old and new deliveries do not match one to one",
     "overtaken": "the new target has a later message of the same order key",
-    "blocked": "a dead letter of the same order key comes first: replay it, then update again",
+    "blocked": "a held delivery of the same order key comes first: send it, then update again",
 }
 UNCHANGED: Final = {
     "maybe_sent": "may have reached the target",
@@ -119,7 +119,7 @@ def describe_findings(report: UpdateReport) -> list[tuple[str, list[Example], in
     """Describes each finding of a report: returns its words, its examples, and the number of further deliveries."""
     forms = (
         (REPLACED, "with {}"),
-        (PARKED, "parked ({})" if report["is_update"] else "to be parked ({})"),
+        (PARKED, "held ({})" if report["is_update"] else "to be held ({})"),
         (UNCHANGED, "cannot be updated ({})"),
         (UNKNOWN, "cannot be compared ({})"),
         (REMARKS, "{}"),

@@ -25,7 +25,7 @@ CAUSE_TITLES: Final[Mapping[Cause, str]] = {
     "duplicate": "The same content has arrived before",
     "no-case": "The route has no case for this message",
     "no-table": "The configuration that has accepted it cannot run any more",
-    "no-target": "The target was removed from the configuration",
+    "no-target": "The configuration lacked its target when it was due",
     "order-unknown": "The target may have a newer value than this one",
     "poison": "esb has crashed several times while it handled this message",
     "resembled": "A later file may have corrected this one",

@@ -15,7 +15,7 @@ from esb.engine.store.outbox.ages import age_reader
 from esb.engine.store.outbox.newer_values import NewerValues
 
 _RESPONSE: Final = "a response counts as a new value there, even if its request is old"
-_DEAD_LETTER: Final = "a new dead letter counts as a new value there, even if its message is old"
+_DEAD_LETTER: Final = "a newly held item counts as a new value there, even if its message is old"
 _WAYS: Final = """SELECT m.route, d.target, json_group_array(m.id) FROM delivery d JOIN message m ON m.id = d.message
 WHERE d.id IN (SELECT value FROM json_each(?)) GROUP BY 1, 2"""
 _ROUTES: Final = "SELECT DISTINCT route FROM message WHERE id IN (SELECT value FROM json_each(?))"

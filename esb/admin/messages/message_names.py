@@ -33,6 +33,5 @@ async def name_messages(control: ControlBus, ids: Iterable[str]) -> dict[str, st
     redactor = Redactor(control.config)
     names = {}
     for row in await control.query(message_keys.read_messages, [item[:36] for item in wanted]):
-        shown = redactor.redact_keys(row.route, row.keys)
-        names[row.uid] = format_name({key: value for key, value in shown.items() if value == row.keys[key]})
+        names[row.uid] = format_name(redactor.redact_keys(row.route, row.keys))
     return {item: name for item in wanted if (name := names.get(item[:36]))}

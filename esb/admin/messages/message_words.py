@@ -17,6 +17,7 @@ lazy from esb.admin.serializers import AttemptJson
 lazy from esb.admin.store.failed_calls import FailedCall
 lazy from esb.admin.store.released_items import DroppedItem
 lazy from esb.message.delivery_marks import RepeatChoice
+lazy from esb.message.masking.masks import has_replacement
 
 _PAUSE_KINDS: Final = ("table", "probed", "bus", "restore", "person", "connection")
 """The halts whose reason begins with "paused"."""
@@ -47,6 +48,9 @@ _DECISION_DETAILS = (
 )
 """Decisions that are not printed, or are printed in another form."""
 MAX_QUERY_CHARS: Final = 500
+_CONTENT_WORDS: Final = frozendict(
+    {"now": "reprocessed", "now-or-edited": "reprocessed, or as corrected", "sent": "as stored"}
+)
 _ACTION_VERBS: Final = frozendict(
     hold="held",
     edit="edited",
@@ -56,6 +60,11 @@ _ACTION_VERBS: Final = frozendict(
     waive="rule waived",
     discard="discarded",
 )
+
+
+def name_content(through: str) -> str:
+    """Says which content a replay sends, by its `through`. It is also the recorded reason where none is given."""
+    return _CONTENT_WORDS.get(through, f"reprocessed by {through}")
 
 
 def format_action(action: MessageEdit) -> str:
@@ -157,8 +166,9 @@ def _non_empty(mapping: Mapping[str, Any]) -> list[tuple[str, Any]]:
 
 
 def format_name(keys: Mapping[str, str]) -> str:
-    """A message by its first two business keys, such as "order 4711"; "" without a key."""
-    return ", ".join([f"{name} {one_line(value)}" for name, value in keys.items() if value][:2])
+    """A message by its first two business keys, such as "order 4711"; "" without a key. A hidden key is no name."""
+    readable = {name: value for name, value in keys.items() if value and not has_replacement(value)}
+    return ", ".join([f"{name} {one_line(value)}" for name, value in readable.items()][:2])
 
 
 def batch_ids(ids: Iterable[str]) -> list[list[str]]:

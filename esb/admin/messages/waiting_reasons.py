@@ -16,7 +16,7 @@ from esb.engine.store.journeys import AttemptRow, DeliveryRow, MessageRow
 from esb.engine.store.outbox.facts import Stage, has_values, is_file_line, is_slip
 from esb.engine.store.outbox.handed_over import MAX_FRAME_BYTES
 from esb.engine.store.records import QUESTION_WAIT_CODE
-from esb.message.causes import Cause
+from esb.message.causes import Cause, name_state
 from esb.message.masking import mask
 from esb.plugin.remote_steps import requested_route
 from esb.redaction import HIDDEN
@@ -320,7 +320,8 @@ def explain_unplanned(stage: str, accepted: float, stopped: str, halt: Halt | No
 def explain_turn(accepted: float, holder: str, unfinished: MessageRow) -> WaitReason:
     """Explains why a message waits behind the earlier message `holder`. `unfinished` is that message, or one that was
     made of it."""
-    state = unfinished.state if unfinished.uid == holder else f"its message {unfinished.uid} is {unfinished.state}"
+    word = name_state(unfinished.state)
+    state = word if unfinished.uid == holder else f"its message {unfinished.uid} is {word}"
     is_list = Stage.parse(unfinished.stage).kind == "split"
     why = f"waiting for message {holder} ({state}), {'which is being split' if is_list else 'with the same order key'}"
     is_held = unfinished.state in ("quarantined", "unmatched")
@@ -340,7 +341,7 @@ def _explain_order(row: DeliveryRow, ahead: str, state: str) -> WaitReason:
     line = "on the same routing slip" if is_slip(row.order_key) else f"with the same order key {row.order_key or ''}"
     if is_file_line(row.order_key):
         line = "an earlier row of the same file"
-    why = f"waiting for {ahead} ({state}), {line.rstrip()}"
+    why = f"waiting for {ahead} ({name_state(state)}), {line.rstrip()}"
     action = OPEN_HELD if state in ("dead", "parked") else OPEN_MESSAGE
     return WaitReason(why, row.accepted_at, None, "", [action.of(id=ahead)])
 

@@ -92,13 +92,18 @@ async def show_activity(control: ControlBus, request: ActivityRequest) -> Activi
     book, came, failed = _BOOKS[scope]
     first = hour_of(control.current_time) - HOURS + 1
     entries = await control.query(part_activity.read_hours, book, name, first)
+    parked = await control.query(part_activity.count_parked_by_hour, book, name)
 
     def total(hour: int, names: tuple[str, ...]) -> int:
         return sum(entries.get(hour, {}).get(entry, 0) for entry in names)
 
     activity: Activity = {
         "hours": [
-            {"name": format_time(hour * 3600), "came": total(hour, came), "failed": total(hour, failed)}
+            {
+                "name": format_time(hour * 3600),
+                "came": total(hour, came),
+                "failed": total(hour, failed) + parked.get(hour, 0),
+            }
             for hour in range(first, first + HOURS)
         ],
         "pause": await _read_pause(control, scope, name),

@@ -12,6 +12,7 @@ from esb.engine.store.journeys import AttemptRow, delivery_id
 from esb.engine.store.outbox.accounting import HOUR_S, IS_PROBE, PROBED_MESSAGES
 from esb.engine.store.outbox.rows import unpack_values
 from esb.engine.store.outbox.unsaved_counts import LAST_REQUEST
+from esb.engine.store.parts.registry import count_rows_of
 from esb.engine.store.sqlite.cursor_table import read_unnamed
 from esb.engine.store.sqlite.selects import select_rows
 
@@ -34,6 +35,13 @@ _HOURS = f"""SELECT hour, sum(n) - (
     SELECT total(n) FROM account p WHERE p.book = '{PROBED_MESSAGES}' AND p.name = a.name AND p.hour = a.hour
 ) FROM account a WHERE book = 'messages' AND name = ? AND hour > 0 AND (entry = 'accepted' OR entry LIKE 'made %')
 GROUP BY hour ORDER BY hour DESC"""
+
+_PARKED: Final = """FROM delivery d INDEXED BY delivery_held CROSS JOIN message m ON m.id = d.message
+WHERE d.state IN ('dead', 'parked') AND d.state = 'parked'"""
+_PARKED_ROWS: Final = frozendict(
+    deliveries=f"SELECT m.id, m.accepted_at {_PARKED} AND d.target = ?",
+    messages=f"SELECT DISTINCT m.id, m.accepted_at {_PARKED} AND m.route = ? AND m.state = 'open'",
+)
 
 SEARCHED_ATTEMPTS: Final = 5000
 """Attempts have no index by target or time, so only the attempts of the newest deliveries are searched."""
@@ -84,6 +92,15 @@ def read_hours(db: sqlite3.Connection, book: str, name: str, first_hour: int) ->
     """The accounting entries of each hour that has any."""
     query = "SELECT hour, entry, n FROM account WHERE book = ? AND name = ? AND hour >= ?"
     return nest_counts(db.execute(query, (book, name, first_hour)))
+
+
+def count_parked_by_hour(db: sqlite3.Connection, book: str, name: str) -> dict[int, int]:
+    """Counts a target's parked deliveries, or a route's open messages that have one, by the hour of their acceptance.
+    The accounting has no entry for them, because they have not ended.
+    """
+    hour = f"CAST(accepted_at / {HOUR_S} AS INTEGER)"
+    query = f"SELECT {hour}, {count_rows_of('parked.id')} FROM ({_PARKED_ROWS[book]}) parked GROUP BY 1"
+    return dict(db.execute(query, (name,)))
 
 
 def read_failed_attempts(

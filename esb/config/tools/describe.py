@@ -8,9 +8,9 @@ from msgspec import NODEFAULT, Struct
 from msgspec.structs import fields
 
 from esb.config.model import Config
-from esb.config.specs.access import AuthSpec, UserSpec
+from esb.config.specs.access import AuthSpec, Grant, UserSpec
 from esb.config.specs.checks import ProbeSpec
-from esb.config.specs.components import ComponentSpec, OutcomeSpec, ReplySpec, StepSpec
+from esb.config.specs.components import ComponentSpec, OutcomeSpec, ReplySpec, SourceSpec, StepSpec
 from esb.config.specs.routes import CaseSpec, RecipientSpec, RouteSpec
 from esb.config.specs.targets import TargetSpec
 from esb.errors import join_first
@@ -24,6 +24,24 @@ Fact = str | tuple[str, ...] | Mapping[str, Any]
 _fields: Final = cache(fields)
 _IDENTITY_FIELDS: Final = frozenset({"name", "place", "component", "options"})
 """Fields that identify a part and do not change what it does."""
+COMPUTED_FIELDS: Final = frozendict(
+    allows_empty="cases compare empty values",
+    call_reply="reply to other routes",
+    copies_original="its copy of held items is the original",
+    dead_copy_routes="routes that get its held copies",
+    former_overwrites="earlier key of its members",
+    from_route="from other routes",
+    has_default_concurrency="concurrency is the default",
+    has_default_order="order is the default",
+    has_kept_order="order is kept without being asked for",
+    is_named_after_route="named after its route",
+    is_sole_reader="the only reader of its queue",
+    is_unordered="in any order",
+    number_keys="routing table",
+    order_awaits="the next in order waits for",
+    parks="held after an unknown outcome",
+)
+"""Words for the fields that the loader computes. No file has their names, so a reader would not know them."""
 MAX_INPUTS: Final = 20
 """Sources that are listed; the others are counted."""
 
@@ -89,6 +107,17 @@ def describe_struct(value: Struct, excluded: Iterable[str] = ()) -> dict[str, Fa
             is_single = not isinstance(item, Struct) or isinstance(item, (OutcomeSpec, ReplySpec))
             facts[field.encode_name] = describe_value(item, field.name) if is_single else describe_struct(item)
     return facts
+
+
+def _describe_spec(spec: RouteSpec | SourceSpec | TargetSpec, excluded: Iterable[str]) -> dict[str, Fact]:
+    return {COMPUTED_FIELDS.get(name, name): fact for name, fact in describe_struct(spec, excluded).items()}
+
+
+def describe_rights(grant: Grant) -> str:
+    """Describes all that a user or a group may do: "the role operator, may see payloads"."""
+    payloads = ["may see payloads"] if grant.payloads else []
+    rights = [f"rights for {routes}: {', '.join(names)}" for routes, names in grant.rights.items()]
+    return ", ".join([f"the role {grant.role}", *payloads, *rights])
 
 
 def describe_probe(probe: ProbeSpec) -> dict[str, Fact]:
@@ -188,13 +217,18 @@ def describe_sources(route: RouteSpec) -> dict[str, dict[str, Fact]]:
     for number, source in enumerate(route.sources, 1):
         name = "from" if len(route.sources) == 1 else f"source {number}"
         name_fact = {} if source.name is None else {"name": source.name}
-        facts[name] = {**_describe_component(source), **name_fact, **describe_struct(source, _IDENTITY_FIELDS)}
+        facts[name] = {**_describe_component(source), **name_fact, **_describe_spec(source, _IDENTITY_FIELDS)}
     return facts
 
 
 def describe_route(route: RouteSpec) -> dict[str, Fact]:
     """The steps, cases (by name, and their order), recipients and all settings of a route."""
-    facts = describe_struct(route, {*_IDENTITY_FIELDS, "sources", "do", "cases", "decision", "to", "keys"})
+    facts = _describe_spec(
+        route, {*_IDENTITY_FIELDS, "sources", "do", "cases", "decision", "to", "keys", "number_keys"}
+    )
+    if table := route.number_keys:
+        numbers = tuple(sorted(table.keys))
+        facts[COMPUTED_FIELDS["number_keys"]] = {"file": table.file, "on": table.on, "keys that are numbers": numbers}
     facts |= {f"key {key}": str(text) for key, text in route.keys.items()}
     facts |= {f"case {case.name}": describe_case(case) for case in route.cases}
     if route.decision is not None:
@@ -208,7 +242,7 @@ def describe_target(target: TargetSpec) -> dict[str, Fact]:
     setting: it follows from the options, and for a group from those of its members."""
     return {
         **_describe_component(target),
-        **describe_struct(target, {*_IDENTITY_FIELDS, "do", "overwrites", "former_overwrites"}),
+        **_describe_spec(target, {*_IDENTITY_FIELDS, "do", "overwrites", "former_overwrites"}),
         "the key of its members": describe_value(
             (target.overwrites or target.former_overwrites) if target.members else None
         ),

@@ -11,6 +11,7 @@ from esb.config.map_fields import MapSpec
 from esb.config.model import Config
 from esb.config.names.renames import find_renames, with_later_names
 from esb.config.sections.tables.lookups import read_queries
+from esb.config.specs.access import Grant
 from esb.config.specs.bus import Listener
 from esb.config.specs.routes import ClassRetention, RouteSpec
 from esb.config.tables.database_lookup import DatabaseLookup
@@ -309,9 +310,8 @@ def _compare_kind(
     new = parts_of(after)
     for name in [*new, *(name for name in old if name not in new)]:
         if name not in old or name not in new:
-            yield PartChange(
-                kind, name, "is new" if name in new else "is removed", _effect(kind, name, (), before, after)
-            )
+            text = _describe_new(new[name]) if name in new else "is removed"
+            yield PartChange(kind, name, text, _effect(kind, name, (), before, after))
         elif old[name] != new[name]:
             changed = compare_facts(facts_of(old[name]), facts_of(new[name]))
             if kind == "route":
@@ -328,6 +328,10 @@ def _compare_kind(
                     _format_difference(difference, mask),
                     _effect(kind, name, difference.path, before, after),
                 )
+
+
+def _describe_new(part: object) -> str:
+    return f"is new, with {facts.describe_rights(part)}" if isinstance(part, Grant) else "is new"
 
 
 def _format_difference(item: ChangedFact, mask: Mask) -> str:

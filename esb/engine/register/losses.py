@@ -27,7 +27,7 @@ _IF_RENAMED: Final = 'if it was renamed, write was = "{}" in {}'
 _NOT_PASSED_ON: Final = "the source, step or key that used this memory is gone, and no other route takes it over"
 _COMPUTED_KEY: Final = "this applies only if a key is computed from {}. If so, write the old name there as a text"
 _OTHER_QUERY: Final = "if the changed query gives the newest records other content, they are sent again under new IDs"
-_PARKED: Final = "messages that wait there keep the removed target {}, and can be parked"
+_PARKED: Final = "messages that wait there keep the removed target {}, and can be held"
 _MOVED_LATE: Final = "messages that wait there keep the target {} until they are moved, so later ones can overtake them"
 
 

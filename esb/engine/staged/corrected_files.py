@@ -137,7 +137,7 @@ def _guard_writes(db: sqlite3.Connection, found: Correction, returned: bytes) ->
     why = "their answers are no longer stored" if is_pruned else "it is not known which rows correct them"
     written = (
         f"bad rows of {found.name!r} have made writes, and {why}. "
-        "A release of a corrected row makes these writes again, so correct and release the quarantined row instead"
+        "A release of a corrected row makes these writes again, so correct and release the held row instead"
     )
     return replace(found, replaced=(), written=written, doubt=found.doubt and f"{found.doubt}; {written}")
 
@@ -194,7 +194,7 @@ def _guard_shared(file: FaultyFile, way: Callable[[FaultyFile], Correction | Non
         return found
     written = (
         f"bad rows of {file.name!r} have further recipients than the target that has refused them. "
-        "A release of a corrected row sends it to all, so correct and release the dead letter instead"
+        "A release of a corrected row sends it to all, so correct and release the held delivery instead"
     )
     return replace(found, replaced=(), written=written, doubt=found.doubt and f"{found.doubt}; {written}")
 

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from esb.admin.changes.applying import PlanOutdated
 from esb.admin.changes.approvals import BREAK_GLASS, ChangeState, check_approved
-from esb.admin.changes.config_versions import apply_plan
+from esb.admin.changes.config_versions import RestoredTarget, apply_plan
 from esb.admin.changes.home_moves import describe_home_moves
 from esb.admin.changes.new_routes import list_folders_to_make
 from esb.admin.changes.secret_trial import require_readable_secrets
@@ -39,12 +39,13 @@ CLOSE_PATH: Final = "/drafts/close"
 
 
 class AppliedDraft(TypedDict):
-    """The response to applying a draft: whether it runs, the running hash, and the waiting deliveries."""
+    """The response to applying a draft: whether it runs, the running hash, and the waiting and held deliveries."""
 
     applied: bool
     hash: str
     waiting: list[TargetWaiting]
     untested_logins: list[str]
+    back: list[RestoredTarget]
 
 
 @post(WRITE_PATH, seen="plan", role="admin", ask="first", has_written_names=True)
@@ -159,7 +160,7 @@ async def close_draft(control: ControlBus, request: DraftRequest) -> AppliedDraf
     else:
         await finish_draft(control, draft)
     untested = list_untested_logins(control.require_bus())
-    return {"applied": is_running, "hash": config.hash, "waiting": [], "untested_logins": untested}
+    return {"applied": is_running, "hash": config.hash, "waiting": [], "back": [], "untested_logins": untested}
 
 
 async def apply_in_workers(to_first: Post, to_all: Post, request: Mapping[str, Any]) -> tuple[int, Any]:
@@ -171,7 +172,7 @@ async def apply_in_workers(to_first: Post, to_all: Post, request: Mapping[str, A
     closing, closed = await to_first(CLOSE_PATH, {"draft": request["draft"]})
     if status != 200:
         return status, response
-    return closing, {**closed, "waiting": response["waiting"]}
+    return closing, {**closed, "waiting": response["waiting"], "back": response["back"]}
 
 
 @post(APPLY_PATH, seen="plan", role="admin", ask="first", has_written_names=True, in_workers=apply_in_workers)
@@ -187,10 +188,11 @@ async def _apply_here(control: ControlBus, request: DraftApplyRequest) -> Applie
     async with control.edit_lock:
         change = await write_draft(control, request)
         try:
-            waiting = (await apply_plan(control, change))["waiting"]
+            applied = await apply_plan(control, change)
         except EsbError, OSError:
             closed = await close_draft(control, {"draft": request["draft"]})
             if closed["applied"]:  # the watcher of the files was quicker
                 return closed
             raise
-        return {**await close_draft(control, {"draft": request["draft"]}), "waiting": waiting}
+        closed = await close_draft(control, {"draft": request["draft"]})
+        return {**closed, "waiting": applied["waiting"], "back": applied["back"]}

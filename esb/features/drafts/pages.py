@@ -20,7 +20,13 @@ from esb.features.drafts.requests import (
     SaveRequest,
 )
 from esb.features.drafts.viewing import plan_draft
-from esb.features.page.configuration import describe_refusal, read_plan_form, render_plan, with_untested_logins
+from esb.features.page.configuration import (
+    describe_refusal,
+    offer_held,
+    read_plan_form,
+    render_plan,
+    with_untested_logins,
+)
 from esb.features.page.page_part import Page, PagePart
 from esb.features.page.page_request import ActionNotice, MenuEntry, PageRequest, Refused
 from esb.features.page.rendering import url
@@ -141,6 +147,7 @@ async def apply(page_request: PageRequest) -> web.Response:
             url(HOME, seen["draft"], "plan", move=moves), describe_refusal("Not applied", error)
         )
     notice = ActionNotice("ok", f"The file is written, and configuration {response['hash'][:12]} is running.")
+    notice = offer_held(notice, response["back"])
     notice = await after_change(
         page_request, response["waiting"], notice, update="update" in form, reason=fields["reason"]
     )

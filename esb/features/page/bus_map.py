@@ -23,6 +23,7 @@ from esb.config.tools.systems import SystemMap, SystemUse
 from esb.features.page.figures import FigureRow, Overview
 from esb.features.page.formats import format_count, format_number, format_percent, wrap_address
 from esb.features.page.rendering import url
+from esb.features.page.states import name_ending
 from esb.groups import group_by, group_pairs
 from esb.message.topic_names import TOPIC_PREFIX
 from esb.redaction import printable
@@ -49,14 +50,6 @@ _CASE_CHARS: Final = 26
 _MAX_CASE_LINES: Final = 4
 _SERVER: Final = re.compile(r"sqlite:///|[\w+]+://[^/\s]*(/$)?")
 _WITHOUT_CASE: Final = "all messages"
-_ENDINGS: Final = frozendict(
-    drop="dropped",
-    park="held",
-    dead="dead",
-    quarantine="held",
-    reply="answered",
-    note="noted",
-)
 
 
 class Box(Struct, frozen=True):
@@ -317,7 +310,7 @@ class _Sketch:
             cases.append((_case_box("" if is_direct else title, note), rates))
         for ending in endings:
             title = self._name_cases(route, [ending["case"]])
-            cases.append((_case_box(title, _ENDINGS[ending["outcome"]]), {}))
+            cases.append((_case_box(title, name_ending(ending["outcome"])), {}))
         return sorted(cases, key=lambda case: case[0].title == "otherwise")
 
     def _name_cases(self, route: str, cases: Sequence[str]) -> str:

@@ -1,4 +1,5 @@
-"""Adds to a rendered page what all pages have: counts in the menu, links for error codes, names of messages.
+"""Adds to a rendered page what all pages have: counts in the menu, links for error codes, names of messages, and
+the reason that was typed into a refused form.
 
 The patterns match only markup of the templates, because the texts of users are escaped."""
 
@@ -6,8 +7,9 @@ import asyncio
 import re
 from collections.abc import Mapping
 from contextlib import suppress
-from html import escape
+from html import escape, unescape
 from typing import Final
+from urllib.parse import unquote
 
 from aiohttp import web
 
@@ -19,6 +21,7 @@ from esb.features.page.formats import format_number
 from esb.features.page.help import list_error_codes
 from esb.features.page.page_part import View, list_menu_entries
 from esb.features.page.page_request import PageRequest, Refused
+from esb.features.page.posted_form import TypedReason
 
 _ANY_CODE: Final = re.compile(r"[A-Z][0-9]{3}\b")
 _PIECES: Final = re.compile(
@@ -32,6 +35,8 @@ _PIECES: Final = re.compile(
 
 COUNTS_TIMEOUT_S = 2.0
 _UNNAMED: Final = re.compile(r'<span class="mono" data-message="([0-9a-f-]{36})">[^<]*</span>')
+_FORM: Final = re.compile(r'<form\b[^>]* method="post" action="(?P<address>[^"]*)".*?</form>', re.DOTALL)
+_EMPTY_REASON: Final = re.compile(r'<input name="reason"(?: type="text" value=""|(?![^>]* value=))')
 _UNCOUNTED: Final = re.compile(r'data-count="(\w+)"></span>')
 
 
@@ -59,6 +64,8 @@ async def show_complete(view: View, page_request: PageRequest) -> web.Response:
     if html:
         counts, of_features = await asyncio.gather(_read_counts(page_request), _read_counts_of_features(page_request))
         html = _fill_counts(html, counts | of_features)
+        if page_request.refused_reason:
+            html = _fill_reason(html, page_request.refused_reason)
         response.text = await _name_messages(page_request, link_error_codes(html))
     return response
 
@@ -86,6 +93,17 @@ async def _read_counts_of_features(page_request: PageRequest) -> dict[str, int]:
 def _fill_counts(html: str, counts: Mapping[str, int]) -> str:
     shown = {kind: format_number(count) for kind, count in counts.items() if count}
     return _UNCOUNTED.sub(lambda found: f'data-count="{found[1]}">{shown.get(found[1], "")}</span>', html)
+
+
+def _fill_reason(html: str, typed: TypedReason) -> str:
+    """Puts a reason back into the form that it was posted from, so that no view has to."""
+    filled = f'<input name="reason" type="text" value="{escape(typed.text)}"'
+
+    def fill(form: re.Match[str]) -> str:
+        is_same = unquote(unescape(form["address"])) == unquote(typed.address)
+        return _EMPTY_REASON.sub(lambda _: filled, form[0]) if is_same else form[0]
+
+    return _FORM.sub(fill, html)
 
 
 async def _name_messages(page_request: PageRequest, html: str) -> str:

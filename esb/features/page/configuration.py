@@ -13,6 +13,7 @@ from esb.admin.changes.applying import PlanOutdated
 from esb.admin.changes.config_plan import IMPACT_WORDS, PlanHashes, describe_warnings
 from esb.admin.changes.config_versions import (
     Applied,
+    RestoredTarget,
     apply_plan,
     approve_plan,
     list_versions,
@@ -213,7 +214,9 @@ async def _finish_change(
     form = await page_request.form()
     update = "update" in form
     reason = form.get("reason", "").strip()
-    notice = _describe_change(response, f"{line} --update" if update and response["waiting"] else line)
+    text = f"Configuration {response['table'][:12]} is running; the one before was {response['before'][:12]}."
+    notice = ActionNotice("ok", text, f"{line} --update" if update and response["waiting"] else line)
+    notice = offer_held(notice, response["back"])
     notice = await after_change(page_request, response["waiting"], notice, update=update, reason=reason)
     return page_request.redirect("/ui/config", with_untested_logins(notice, untested))
 
@@ -225,12 +228,14 @@ def with_untested_logins(notice: ActionNotice, warnings: Sequence[str]) -> Actio
     return replace(notice, tone="attention", detail="\n".join(filter(None, [notice.detail, *warnings])))
 
 
-def _describe_change(response: Applied, line: str) -> ActionNotice:
-    """The notice of a change, with the deliveries that need a decision after it."""
+def offer_held(notice: ActionNotice, restored: Sequence[RestoredTarget]) -> ActionNotice:
+    """Adds to the notice of a change the deliveries that are held for a target which exists again."""
+    if not restored:
+        return notice
     remarks = [
         f"{format_count(item['homeless'], 'delivery is', 'deliveries are')} held for {item['target']}, which exists "
-        f"again: {response['next']}"
-        for item in response["back"]
+        "again."
+        for item in restored
     ]
-    text = f"Configuration {response['table'][:12]} is running; the one before was {response['before'][:12]}."
-    return ActionNotice("attention" if remarks else "ok", text, line, "\n".join(remarks))
+    address = "/ui/held" if restored[1:] else url("/ui/held/parked/replay", target=restored[0]["target"])
+    return replace(notice, tone="attention", text=" ".join([notice.text, *remarks]), link=("Try again", address))

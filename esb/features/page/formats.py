@@ -3,15 +3,18 @@
 import re
 from collections.abc import Sequence
 from datetime import UTC, datetime, tzinfo
-from itertools import pairwise
+from itertools import batched, pairwise
 from typing import Final
 
 import msgspec
+
+from esb.message.ids import UID_PATTERN
 
 Moment = str | float
 """A time of the API (ISO 8601 with its offset), or seconds since 1970."""
 
 _TIME_UNITS: Final = (("d", 86400), ("h", 3600), ("min", 60), ("s", 1))
+_NAMED_ID: Final = re.compile(rf"(?<![^ ])((?:message )?({UID_PATTERN.pattern})(?:\.[\w.:@-]*\w)?)(?![\w-])")
 
 
 def format_number(value: float) -> str:
@@ -99,6 +102,13 @@ def format_curve(values: Sequence[float], height: int) -> str:
 def format_count(count: int, singular: str, plural: str = "") -> str:
     """Formats a count with its noun, such as "1 route" or "2 routes"."""
     return f"{count:,} {singular if count == 1 else plural or singular + 's'}"
+
+
+def split_at_ids(sentence: str) -> list[tuple[str, ...]]:
+    """Divides a sentence at the IDs of messages and deliveries. Each piece has a text, the ID behind it as it is
+    written, and the ID of its message. The last piece has no ID.
+    """
+    return list(batched([*_NAMED_ID.split(sentence), "", ""], 3, strict=True))
 
 
 def indent_json(text: str) -> str:

@@ -28,7 +28,7 @@ from esb.admin.serializers import GroupJson, WithLater
 from esb.admin.store.message_queries import QUEUE_OF_STATE
 from esb.features.page.formats import format_count
 from esb.features.page.held_offers import MAX_SHOWN, make_offer, offer_causes, offer_items
-from esb.features.page.held_selection import TITLES, HeldSelection, read_selection
+from esb.features.page.held_selection import HeldSelection, read_selection
 from esb.features.page.outcome_notice import report_outcomes
 from esb.features.page.page_part import list_parts
 from esb.features.page.page_request import ActionNotice, PageRequest
@@ -38,6 +38,8 @@ from esb.features.page.rendering import url
 async def show_held(page_request: PageRequest) -> web.Response:
     """Shows the selected held items, grouped by cause and one by one, with their actions."""
     selection = await read_selection(page_request)
+    if "ticked" in page_request.request.query:
+        return _continue_with_ticked(page_request, selection)
     found = await page_request.get(
         list_held, HeldListRequest(kind=selection.kind, **selection.filters, limit=MAX_SHOWN, answers="1")
     )
@@ -68,9 +70,15 @@ async def show_held(page_request: PageRequest) -> web.Response:
         items=items,
         queue_of=QUEUE_OF_STATE,
         total=total,
-        kinds=list({**TITLES, "held": "All kinds"}.items()),
         choices={name: _choices(selection, name, everything["groups"]) for name in ("route", "target")},
     )
+
+
+def _continue_with_ticked(page_request: PageRequest, selection: HeldSelection) -> web.Response:
+    """Leads to the ticked items, or without one back to their list: an empty selection would mean all items."""
+    if ids := selection.fields.get("ids"):
+        return page_request.redirect(url("/ui/held", selection.kind, ids=ids))
+    return page_request.redirect(selection.address(), ActionNotice("failing", "Tick at least one item to continue."))
 
 
 def _choices(selection: HeldSelection, name: Literal["route", "target"], groups: list[GroupJson]) -> list[str]:

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, tzinfo
-from typing import Any, Final, cast
+from typing import Any, cast
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -14,8 +14,6 @@ from esb.admin.store.message_queries import HeldKind
 from esb.features.page.page_request import PageRequest
 from esb.features.page.rendering import url
 from esb.features.page.time_fields import as_local, with_offset
-
-TITLES: Final = {"held": "Held", "dead": "Dead letters", "quarantine": "Quarantine", "parked": "Parked"}
 
 
 class HeldSelection(Struct, frozen=True):

@@ -27,7 +27,7 @@ from esb.features.page.held_offers import offer_messages
 from esb.features.page.page_part import list_parts, read_held_notices
 from esb.features.page.page_request import ActionNotice, PageRequest, Refused
 from esb.features.page.rendering import command, url
-from esb.features.page.states import name_outcome, name_state
+from esb.features.page.states import name_outcome, show_state
 from esb.features.page.time_fields import as_local, with_offset
 from esb.features.page.timeline import list_events
 from esb.groups import group_pairs
@@ -73,7 +73,7 @@ async def show_search(page_request: PageRequest) -> web.Response:
         is_first_page=not before,
         routes=_choices([item["name"] for item in known["routes"]], typed["route"]),
         targets=_choices([item["name"] for item in known["targets"]], typed["target"]),
-        states=sorted((name_state(state), state) for state in SEARCH_STATES),
+        states=[(state, show_state(state).word) for state in SEARCH_STATES if state not in QUEUE_OF_STATE],
         same_command=_search_command(criteria),
         **problem,
     )

@@ -18,13 +18,14 @@ from esb.admin.endpoints.declarations import DECLARATIONS, NO_PREVIEW, Handler
 from esb.admin.messages.message_words import describe_later
 from esb.errors import EsbError
 from esb.features.page.kept_forms import KeptForm
-from esb.features.page.posted_form import FormContext, PostedForm
+from esb.features.page.posted_form import FormContext, PostedForm, TypedReason
 from esb.features.page.rendering import render
 from esb.groups import group_by
 from esb.remedies import Remedy
 
 NOTICE_COOKIE: Final = "esb_notice"
 MAX_NOTICES: Final = 200
+MAX_REASON_CHARS: Final = 10_000
 MenuGroup = Literal["", "Change", "Bus"]
 
 
@@ -49,6 +50,7 @@ class ActionNotice(Struct, frozen=True):
     link: tuple[str, str] | None = None
     """The label and the address of the next step."""
     remedies: Sequence[Remedy] = ()
+    typed: TypedReason | None = None
 
 
 class PageRequest:
@@ -82,6 +84,8 @@ class PageRequest:
         self.kept: KeptForm | None = None
         """A form of this page that came after the end of a session."""
         self.sent_notice: ActionNotice | None = None
+        self.refused_reason: TypedReason | None = None
+        """The reason of a refused form, which the rendered page gives back to that form."""
         self.has_acted = False
         """Whether a POST endpoint has carried out a call of this request."""
         self._later = 0
@@ -181,8 +185,15 @@ class PageRequest:
     def render(self, template: str, /, *, http_status: int = 200, **values: Any) -> web.Response:
         """Renders a template as the response, with the notice that waits for this browser."""
         values.setdefault("notice", self._notices.pop(self.request.cookies.get(NOTICE_COOKIE, ""), None))
+        notice: ActionNotice | None = values["notice"]
+        if notice is not None:
+            self.refused_reason = notice.typed or self._find_unused_reason()
         text = self.render_section(template, **values).html
         return web.Response(status=http_status, text=text, content_type="text/html")
+
+    def _find_unused_reason(self) -> TypedReason | None:
+        reason = self.posted.first("reason")[:MAX_REASON_CHARS]
+        return TypedReason(self.posted.address, reason) if reason and not self.has_acted else None
 
     def render_section(self, template: str, /, **values: object) -> RenderedSection:
         """Renders a template as a part that another page includes."""
@@ -202,7 +213,7 @@ class PageRequest:
             token = secrets.token_urlsafe(16)
             if len(notices) >= MAX_NOTICES:
                 del notices[next(iter(notices))]
-            notices[token] = notice
+            notices[token] = replace(notice, typed=self._find_unused_reason())
             self.sent_notice = notice
             response.set_cookie(NOTICE_COOKIE, token, max_age=60, httponly=True, samesite="Strict")
         return response

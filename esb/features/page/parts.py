@@ -192,7 +192,7 @@ def with_dead_letters(notice: ActionNotice, response: Resumed) -> ActionNotice:
     dead = response.get("dead")
     if not dead:
         return notice
-    count = format_count(sum(dead.values()), "dead letter stays", "dead letters stay")
+    count = format_count(sum(dead.values()), "item stays", "items stay")
     address = url("/ui/held/dead/replay", target=next(iter(dead))) if len(dead) == 1 else "/ui/held/dead"
     return replace(notice, text=f"{notice.text} {count} held.", link=("Try again", address))
 

@@ -56,6 +56,13 @@ class TypedField(NamedTuple):
     value: str
 
 
+class TypedReason(NamedTuple):
+    """The reason that a person has typed into the form for this address."""
+
+    address: str
+    text: str
+
+
 class PostedForm(Struct, frozen=True):
     """A form that was posted to `address`. `fields` has all values of each name."""
 

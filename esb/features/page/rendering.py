@@ -16,9 +16,10 @@ lazy from jinja2.runtime import Context
 
 from esb import remedies
 from esb.admin.held.body_editing import readable_text
+from esb.admin.messages.message_words import format_name
 from esb.errors import capitalize
 from esb.features.page import formats
-from esb.features.page.states import show_state
+from esb.features.page.states import name_ending, show_state
 from esb.hooks import list_features
 from esb.redaction import printable
 
@@ -92,6 +93,9 @@ def _environment() -> jinja2.Environment:
         size=formats.format_size,
         curve=formats.format_curve,
         show_state=show_state,
+        name_ending=name_ending,
+        key_name=format_name,
+        split_at_ids=formats.split_at_ids,
         largest=max,
         printable=printable,
         sentence=capitalize,

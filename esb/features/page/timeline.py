@@ -29,7 +29,7 @@ from esb.errors import capitalize
 from esb.features.page.formats import to_seconds
 from esb.features.page.page_request import PageRequest, Refused
 from esb.features.page.rendering import url
-from esb.features.page.states import name_state, show_state
+from esb.features.page.states import HELD, show_state
 
 MESSAGES_OF_PAGE: Final = 20
 """Messages with the key that one page traces."""
@@ -73,7 +73,7 @@ def _message_events(item: TracedMessage) -> Iterator[TimelineEvent]:
         rows = format_rows(item)
         detail = "; ".join(filter(None, (rows and f"rows: {rows}", item["reason"])))
         tone = show_state(item["state"]).tone
-        title = name_state(item["state"]).capitalize()
+        title = show_state(item["state"]).word.capitalize()
         yield TimelineEvent(at=to_seconds(item["closed"]), tone=tone, title=title, detail=detail, **place)
     for delivery in item["deliveries"]:
         tag = "write" if delivery["writes"] else ""
@@ -125,13 +125,14 @@ def _delivery_events(
     if delivery["ended"]:
         detail = delivery["note"] if state == "delivered" else delivery["reason"]
         tone = show_state(state).tone
-        title = name_state(state).capitalize()
+        title = show_state(state).word.capitalize()
         node = {"node": delivery["node"] or place["node"]}
         yield TimelineEvent(at=to_seconds(delivery["ended"]), tone=tone, title=title, detail=detail, **place | node)
+    elif show_state(state) == HELD:
+        yield TimelineEvent(at=None, tone=HELD.tone, title="Held", detail=delivery["reason"], **place)
     else:
         why = delivery["reason"] if delivery["waits"] is None else delivery["waits"]["why"]
-        tone, title = ("attention", name_state(state).capitalize()) if state == "parked" else ("waiting", "Waits")
-        yield TimelineEvent(at=None, tone=tone, title=title, detail=why, **place)
+        yield TimelineEvent(at=None, tone="waiting", title="Waits", detail=why, **place)
 
 
 async def show_timeline(page_request: PageRequest) -> web.Response:

@@ -9,11 +9,12 @@ from msgspec.structs import replace
 
 from esb.admin.api.merge_rules import gaps_of
 from esb.admin.messages.message_view import MessageDetails
+from esb.admin.messages.message_words import name_content
 from esb.admin.repair.commands import KEEPING_EDITS
-from esb.admin.request_parsing import parse_integer, parse_kind
+from esb.admin.request_parsing import KINDS, parse_integer, parse_kind
 from esb.admin.request_types import Named
 from esb.features.page.held_offers import needs_consent
-from esb.features.page.held_selection import TITLES, HeldSelection, read_selection
+from esb.features.page.held_selection import HeldSelection, read_selection
 from esb.features.page.outcome_notice import report_outcomes
 from esb.features.page.page_part import Page, PagePart
 from esb.features.page.page_request import ActionNotice, MenuEntry, PageRequest, Refused, RenderedSection
@@ -34,6 +35,7 @@ from esb.features.replay.send_again import send_message_again
 PAGE_RATE: Final = "10/s"
 """The rate that the form proposes."""
 MAX_SHOWN: Final = 10
+_HELD_KINDS: Final = ("held", *KINDS)
 
 
 async def send_again(page_request: PageRequest) -> web.Response:
@@ -167,9 +169,12 @@ async def list_replays(page_request: PageRequest) -> web.Response:
 
 async def show_replay(page_request: PageRequest) -> web.Response:
     run = await page_request.get(handlers.show_replay, Named(name=page_request.request.match_info["name"]))
-    is_of_list = run["kind"] in TITLES and "lookup" not in run["selection"]
+    is_of_list = run["kind"] in _HELD_KINDS and "lookup" not in run["selection"]
     selection = HeldSelection(parse_kind(run), run["selection"]) if is_of_list else None
-    return page_request.render("replay/progress.html", run=run, selection=selection, rest=_find_rest(run))
+    content = name_content(run["through"])
+    return page_request.render(
+        "replay/progress.html", run=run, selection=selection, rest=_find_rest(run), content=content
+    )
 
 
 def _find_rest(run: ReplayJson) -> str:
@@ -198,7 +203,7 @@ async def _show_running(page_request: PageRequest, kind: str, groups: object) ->
     running = [
         run
         for run in (await page_request.get(handlers.list_replays))["replays"]
-        if run["phase"] == "running" and run["kind"] in (TITLES if kind == "held" else (kind, "held"))
+        if run["phase"] == "running" and run["kind"] in (_HELD_KINDS if kind == "held" else (kind, "held"))
     ]
     return page_request.render_section("replay/running.html", running=running)
 

@@ -23,6 +23,7 @@ from esb.admin.changes.waiting_report import REPLACED, UpdateReport, count_findi
 from esb.admin.held.failed_deliveries import DeliveryTrial, Planning, list_effects, read_stored
 from esb.admin.held.outdated_items import read_warnings
 from esb.admin.held.seen_items import count_later
+from esb.admin.messages.message_words import name_content
 from esb.admin.repair.commands import command_of
 from esb.admin.repair.effect_words import EffectJson, describe_effects
 from esb.admin.repair.effects import count_effects
@@ -431,7 +432,7 @@ def _replan(file: Path | None, items: Sequence[DeliveryTrial], options: ReplayOp
     for item in items:
         encoded = [EncodedOutput(one.content, one.body.media, *astuple(one)[1:]) for one in item.outputs]
         outputs[item.id] = base64.b64encode(msgspec.msgpack.encode(encoded)).decode()
-    request = OutputsRequest(deliveries=outputs, reason=options.why or f"through {options.through}")
+    request = OutputsRequest(deliveries=outputs, reason=options.why or name_content(options.through))
     return len(call_api(file, replan_deliveries, request, local=False)["replayed"])
 
 

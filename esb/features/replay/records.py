@@ -14,11 +14,13 @@ from msgspec.structs import replace
 
 from esb.admin.api.merge_rules import merge_values
 from esb.admin.held.outcome_counts import OutcomeCounts, TargetCounts
+from esb.admin.messages.message_words import name_content
 from esb.admin.store.message_queries import find_delivery
 from esb.admin.store.replay import IS_LAST_ROUND
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite import cursor_table
+from esb.errors import counted
 
 Phase = Literal["running", "failed", "slow", "halted", "interrupted", "stopped", "done"]
 """failed: an item failed again, whether or not that stopped the replay.
@@ -137,7 +139,7 @@ class ReplayRun(Struct, frozen=True, kw_only=True):
     @property
     def action(self) -> OperatorAction:
         """The audit log entry that is written for each replayed item."""
-        return OperatorAction(what="replay", actor=self.actor, why=self.why or f"through {self.through}")
+        return OperatorAction(what="replay", actor=self.actor, why=self.why or name_content(self.through))
 
 
 class Turn(Struct, frozen=True, array_like=True):
@@ -219,7 +221,7 @@ def begin_run(transaction: Transaction, run: ReplayRun) -> bool:
         if not is_running and not old.is_interrupted(run.bus_started):
             cursor_table.delete(transaction.db, _OWNER, old.name)
     _save(transaction, replace(run, is_owed=True, continues=bool(covered)))
-    items = "process again" if "process_again" in run.selection else f"{run.selected} {run.kind}"
+    items = "process again" if "process_again" in run.selection else counted(run.selected, "item")
     why = f"{items} at {run.rate}: {run.action.why}"
     log_action(transaction, replace(run.action, what="start replay", why=why), f"replay {run.name}")
     return True

@@ -11,7 +11,7 @@ from esb.errors import DecodeError
 from esb.features.tables.catalog import read_catalog
 from esb.features.tables.changes import TableConflict
 from esb.features.tables.differences import compare_rows
-from esb.features.tables.draft import DraftRows, TableDraft, read_drafts, read_rows
+from esb.features.tables.draft import DraftRows, TableDraft, is_overtaken, read_drafts, read_rows
 from esb.features.tables.merging import merge_rows
 from esb.features.tables.open_edits import read_disk
 from esb.features.tables.responses import ConflictJson
@@ -46,7 +46,7 @@ def _describe(table: Table, own: DraftRows, old: Sequence[Row], new: Sequence[Ce
 
 def find_blocking(table: Table, draft: TableDraft, own: DraftRows) -> Iterator[ConflictJson]:
     """The conflicts that must be merged before the draft can be applied. Blocks."""
-    if draft.base != table.version:
+    if is_overtaken(table, draft):
         text = f"{table.name} was changed after this draft began"
         yield _describe(table, own, own.base, read_version(table, table.content), text)
     disk = read_disk(table.config, table.name)
@@ -99,5 +99,5 @@ async def describe_overtaken(control: ControlBus, name: str = "") -> list[str]:
         f"draft {item.id} of {item.table} will fail at its time, because the table has changed. "
         "Merge it with the newer rows, and schedule it again"
         for item in drafts
-        if item.table in tables and item.base != tables[item.table].version
+        if item.table in tables and is_overtaken(tables[item.table], item)
     ]

@@ -209,6 +209,11 @@ async def keep_load_errors(
     return draft
 
 
+def is_overtaken(table: Table, draft: TableDraft) -> bool:
+    """Whether the table has changed since the draft began. It cannot be applied until both are combined."""
+    return draft.base != table.version
+
+
 def draft_json(caller: ActingUser, table: Table, draft: TableDraft) -> DraftJson:
     return {
         "id": draft.id,
@@ -226,4 +231,5 @@ def draft_json(caller: ActingUser, table: Table, draft: TableDraft) -> DraftJson
         "counts": draft.counts,
         "error_count": draft.error_count,
         "may_approve": may_approve(caller, table, draft.authors),
+        "is_overtaken": is_overtaken(table, draft),
     }

@@ -43,6 +43,8 @@ class DraftJson(TypedDict):
     counts: ChangeCounts
     error_count: int
     may_approve: bool
+    is_overtaken: bool
+    """Whether the table has changed since the draft began, so that both must be combined."""
 
 
 class TableJson(TypedDict):

@@ -6,7 +6,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.bus_status import WaitingDraft
 from esb.config.person_names import is_among
 from esb.features.tables.catalog import read_catalog
-from esb.features.tables.draft import TableDraft, read_drafts
+from esb.features.tables.draft import TableDraft, is_overtaken, read_drafts
 from esb.features.tables.table import Table
 
 
@@ -21,9 +21,12 @@ async def list_waiting(control: ControlBus) -> list[WaitingDraft]:
 def _describe(draft: TableDraft, table: Table) -> WaitingDraft:
     approvers = [name for name in table.approvers if not is_among(name, draft.authors)]
     awaited = " or ".join(approvers) or "an admin"
+    need = f"waits for the approval of {awaited}"
+    if is_overtaken(table, draft):
+        need = "must be combined with a newer change"
     return {
         "name": draft.id,
-        "title": f"A change of {table.name} by {', '.join(draft.authors)} waits for the approval of {awaited}",
+        "title": f"A change of {table.name} by {', '.join(draft.authors)} {need}",
         "approvers": approvers,
         "routes": list(table.routes),
         "command": f"esb tables review {draft.id}",

@@ -68,6 +68,11 @@ _BETWEEN_VALUES: Final = re.compile(r'"[^"]{0,200}"\s{0,9}:|<[\w/:.-]{1,200}|["<
 _MAX_NESTING: Final = 2
 
 
+def has_replacement(text: str) -> bool:
+    """Whether a masked text has `***` or a pseudonym in place of a value."""
+    return _ALIAS.search(text) is not None
+
+
 def _fold(text: str) -> str:
     """Normalises a text for a search: lower case, one kind of quote, and a space for `+`. Its length stays."""
     return fold_signs(text).replace("İ", "i").replace("ς", "σ").lower()

@@ -147,4 +147,4 @@ def test_the_impact_of_a_change_names_a_failure_only_by_its_code() -> None:
     group = {"what": difference.what, "effect": difference.effect, "trouble": difference.trouble}
     (shown,) = hide_in_impact({"groups": [group]})["groups"]
     assert not has_value(str(shown))
-    assert shown["effect"] == "be quarantined (M259 a string with another form) instead of going to erp"
+    assert shown["effect"] == "be held (M259 a string with another form) instead of going to erp"

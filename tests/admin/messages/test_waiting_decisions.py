@@ -127,7 +127,7 @@ def test_a_message_without_deliveries_says_what_it_waits_for_r27() -> None:
 def test_a_blocked_order_key_names_the_delivery_that_blocks_it_r14() -> None:
     waits = explain_delivery(row(due=None, order_key="M1"), None, None, ("V.erp", "dead"), NOW)
     assert waits is not None
-    assert waits.why == "waiting for V.erp (dead), with the same order key M1"
+    assert waits.why == "waiting for V.erp (held), with the same order key M1"
     assert waits.do == "esb held show V.erp"
 
 

@@ -182,7 +182,7 @@ async def test_an_edited_delivery_sends_the_new_bytes_and_keeps_the_old_ones(tmp
         assert shown.sent is not None
         assert held_items.bytes_of(store, shown.sent) == b'{"n": 1}'
         await check_books(store)
-        with pytest.raises(StoreError, match="neither dead nor parked"):
+        with pytest.raises(StoreError, match="is not held"):
             await held_items.edit(store, item.id, b"x", OperatorAction(what="edit"))
         with pytest.raises(StoreError, match="no delivery"):
             await held_items.edit(store, "nonsense", b"x", OperatorAction(what="edit"))

@@ -181,7 +181,7 @@ async def test_a_misspelt_was_is_named(filled: Harness) -> None:
     assert 'route lines_de starts without memory: no route has run here as "lnes"' in lines
 
 
-@pytest.mark.parametrize(("moves", "effect"), [({}, "can be parked"), ({"packer": "depot"}, "can overtake them")])
+@pytest.mark.parametrize(("moves", "effect"), [({}, "can be held"), ({"packer": "depot"}, "can overtake them")])
 async def test_an_open_group_of_a_removed_target_is_named(filled: Harness, moves: dict[str, str], effect: str) -> None:
     [warning] = await list_warnings(filled, TEXT.replace("packer", "depot"), moves)
     assert warning.startswith("route lines leaves behind: 1 open group. Hint:")

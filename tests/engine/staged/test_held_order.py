@@ -161,7 +161,7 @@ async def test_waiting_names_the_held_message_and_its_discard_lets_the_others_go
         bodies = (event("a1", 2.5), event("a2"), event("a3"))  # a doubt, and all in one commit
         first, second, _ = await asyncio.gather(*(send(bus, body) for body in bodies))
         waiting = {found["id"]: found["waits"]["why"] for found in (await admin(bus, "/waiting"))["messages"]}
-        assert waiting[second] == f"waiting for message {first} (quarantined), with the same order key"
+        assert waiting[second] == f"waiting for message {first} (held), with the same order key"
         await admin(bus, "/held/{kind}/discard", kind="quarantine", all=True)
         assert sent(bus) == ["a2", "a3"]
         await check_store(bus)

@@ -143,7 +143,7 @@ async def test_a_correction_waits_if_another_target_has_the_refused_row(tmp_path
         await shop.load(1, -2, 3)
         await shop.load(1, 2, 3)
         assert (shop.numbers(), shop.numbers("copy")) == ([1, 3], [-2, 1, 3])
-        assert sum("release the dead letter instead" in reason for reason in await shop.reasons("parked")) == 1
+        assert sum("release the held delivery instead" in reason for reason in await shop.reasons("parked")) == 1
 
 
 @pytest.mark.parametrize(

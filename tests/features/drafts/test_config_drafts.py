@@ -110,6 +110,17 @@ async def test_a_change_on_disk_is_never_overwritten(api: Api, tmp_path: Path) -
     assert (tmp_path / "routes.toml").read_text() == on_disk.replace("number =", "no =")
 
 
+async def test_a_draft_that_waits_for_signatures_says_when_it_must_be_combined(tmp_path: Path) -> None:
+    async with open_page_bus(tmp_path, SIGNED, {"keys": KEYS}) as bus:
+        api = Api(bus.client)
+        await api.edit()
+        assert "waits for its signatures" in str((await api("/status"))["drafts"])
+        changed = SIGNED.replace("Sales IT", "Shop")
+        (tmp_path / "routes.toml").write_text(changed)
+        await bus.harness.apply_config(changed)
+        assert "must be combined with a newer change" in str((await api("/status"))["drafts"])
+
+
 async def test_a_failed_apply_leaves_file_and_draft(api: Api, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def refuse(*_: object) -> None:
         raise Busy("not now")

@@ -144,7 +144,7 @@ async def test_a_target_that_is_down_is_found_repaired_and_gets_every_order_once
                 "paula pause target erp .*the old server is off",
                 "ada apply plan .*move to version 2",
                 "paula resume target erp",
-                "paula start replay .*3 dead at 2/s: version 2 works",
+                "paula start replay .*3 items at 2/s: version 2 works",
             ):
                 await expect(ada.get_by_role("row", name=re.compile(entry.replace("/", "."))).first).to_be_visible()
             await take_screenshots(ada, "incident-audit")

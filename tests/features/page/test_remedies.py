@@ -136,9 +136,9 @@ async def test_a_recent_message_with_a_parked_delivery_is_held(bus: PageBus) -> 
     assert [cell.text_content() for cell in cells] == ["done", "held"]
 
 
-def test_an_operator_meets_six_states() -> None:
+def test_an_operator_meets_few_states() -> None:
     words = {show_state(state).word for state in (*get_args(MessageState), *get_args(DeliveryState))}
-    assert words == {"waiting", "held", "delivered", "done", "passed on", "ended"}
+    assert words == {"waiting", "held", "delivered", "done", "split", "gathered", "dropped", "expired", "superseded"}
 
 
 @pytest.mark.slow

@@ -164,7 +164,7 @@ async def test_a_resume_offers_to_send_the_dead_letters_too(tmp_path: Path) -> N
     async with open_shop(tmp_path, PAUSING) as shop:
         await shop.order(3, refused=2)
         _, text = await shop.submit("/ui/targets/erp/resume")
-        assert '2 dead letters stay held. <a href="/ui/held/dead/replay?target=erp">Try again</a>' in text
+        assert '2 items stay held. <a href="/ui/held/dead/replay?target=erp">Try again</a>' in text
 
 
 async def test_rejected_items_stay_held_without_a_tag_and_the_others_go_on(tmp_path: Path) -> None:

@@ -115,6 +115,21 @@ async def test_two_drafts_show_each_other_and_the_second_is_combined_with_the_fi
     assert (tmp_path / "lookups/partners.csv").read_text() == CHANGED.replace("since May", "ended")
 
 
+async def test_a_draft_that_an_approved_one_has_overtaken_says_combine(tmp_path: Path) -> None:
+    config = shop_config().replace('editors = ["edith", "emil"]', 'editors = ["edith", "emil"], approvers = ["anna"]')
+    async with open_page_bus(tmp_path, config, FILES) as bus:
+        for user, file in (("emil", CHANGED), ("edith", PARTNERS.replace("since May", "ended"))):
+            await submit(bus, await upload(bus, user, file), "apply", reason="asked for")
+        await sign_in(bus.client, "", "anna")
+        first, second = dict.fromkeys(re.findall(rf'href="({TABLE}/review[^"]*)"', await bus.text(TABLE)))
+        await submit(bus, await bus.text(first), "approve")
+        await sign_in(bus.client, "", "ada")
+        for path in ("/ui/tables", TABLE, second, "/status"):
+            text = await bus.text(path)
+            assert "combine" in text, path
+            assert not re.search(r"waits for (\w+ )?approval", text), path
+
+
 async def test_each_kind_of_table_has_its_rows_its_grid_and_its_download(tmp_path: Path) -> None:
     async with open_page_bus(tmp_path, table_bus.CONFIG, table_bus.FILES) as bus:
         await sign_in(bus.client, "", "ada")

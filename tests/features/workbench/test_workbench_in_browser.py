@@ -50,12 +50,13 @@ async def break_the_test_and_suggest_again(tab: Page) -> None:
     await press(tab, "Save")
     await expect(message).to_contain_text("1 test of the route will fail with this change: invoices-invoice.")
     await press(tab, "Suggest")
-    await expect(tab.get_by_role("dialog")).to_contain_text("mine = '1'")
+    await expect(tab.locator("#own-text del").filter(has_text="mine")).to_have_text("mine = '1'")
+    await expect(tab.locator("#suggested-text")).to_contain_text("number =")
     await settle(tab, "replace")
     await press(tab, "Keep my map")
     await expect(text).to_have_value(own)
     await press(tab, "Suggest")
-    await press(tab, "Replace them")
+    await press(tab, "Use the suggestion")
     await expect(message).to_contain_text("of yours")
     assert "mine" not in await text.input_value()
     await press(tab, "Undo")
@@ -181,6 +182,13 @@ async def test_a_map_is_built_by_clicks_and_keys_on_a_dead_letter_and_applied(br
             "customer = 'body.Invoice.Partner[@role=buyer].Name'\nprices = 'body.Invoice.Position[*].Price'" in written
         )
         assert """unit = 'lookup("units", item.Amount["@unit"])'\nquantity = 'decimal(item.Amount)'\n""" in written
+
+        guess = "# GUESS customer: two fields fit\n"
+        await text.fill(guessed := written.replace("customer =", f"{guess}customer ="))
+        await press(tab, "Save as a draft")
+        line = guessed.splitlines(keepends=True).index(guess) + 1
+        await expect(tab.locator("#message")).to_contain_text(f"Not saved. Line {line}: customer is still a guess")
+        await text.fill(written)
 
         await keys.press("Control+s")
         await tab.get_by_role("link", name="Show the plan").click()

@@ -147,7 +147,7 @@ export class Session {
     const answer = await response.json().catch(() => ({}));
     if (response.ok) return answer;
     const text = response.status === 401 ? "Your session has ended. Sign in again. Your work stays in this browser." : answer.detail ?? answer.title;
-    throw new Error(text ?? `The server answers with ${response.status}.`, { cause: response.status });
+    throw Object.assign(new Error(text ?? `The server answers with ${response.status}.`, { cause: response.status }), { code: answer.code });
   }
 
   async takeMessage(message) {

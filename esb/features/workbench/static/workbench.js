@@ -652,6 +652,8 @@ async function askLookup() {
 
 // Suggesting and saving
 
+const OPEN_MARK = "W940";
+
 // The lines of the editor that a new text lacks, without those that the workbench has written itself.
 function listOwnLines(text) {
   const split = (one) => (one ?? "").split("\n").map((line) => line.trim());
@@ -659,10 +661,16 @@ function listOwnLines(text) {
   return split(editor.text).filter((line) => line && !kept.has(line) && !/^\[[^=]*\]$/.test(line));
 }
 
-async function confirmReplacing(lines) {
+// A text with each line marked that the other text lacks.
+function markDifferences(text, other, tag) {
+  const shared = new Set(other.split("\n").map((line) => line.trim()));
+  return text.trim().split("\n").flatMap((line) => [shared.has(line.trim()) ? line : element(tag, {}, line), "\n"]);
+}
+
+async function confirmReplacing(suggested) {
   byId("message").replaceChildren();
-  byId("replace").querySelector("p").textContent = `The suggestion replaces the maps of the route. You would lose ${counted(lines.length, "line")}:`;
-  byId("replace").querySelector("pre").textContent = lines.join("\n");
+  byId("own-text").replaceChildren(...markDifferences(editor.text, suggested, "del"));
+  byId("suggested-text").replaceChildren(...markDifferences(suggested, editor.text, "ins"));
   return await openDialog(byId("replace")) === "use";
 }
 
@@ -691,7 +699,7 @@ function applyShape({ text, contract }) {
 async function applySuggestion({ text, offers, contract }) {
   const pairs = listPairs();
   const old = editor.text, lost = listOwnLines(text), { suggested, offers: oldOffers } = session.work;
-  if (lost.length && !await confirmReplacing(lost)) return;
+  if (lost.length && !await confirmReplacing(text)) return;
   const oldLines = new Set(old.split("\n")); // a line of the person stays theirs when the suggestion has it too
   const written = text.split("\n").filter((line) => !oldLines.has(line) || suggested?.split("\n").includes(line));
   Object.assign(session.work, { offers, suggested: written.join("\n") });
@@ -720,8 +728,23 @@ function describeTests({ failing, problem, lacks_secrets: lacksSecrets }, kept) 
   ].filter(Boolean).join("");
 }
 
+// The server counts the lines of the whole file. The trial has the same fault at its line of the editor.
+async function describeUnsaved(error) {
+  const faults = error.code ? await findFaults(editor.text).catch(() => []) : [];
+  const isMark = error.code === OPEN_MARK, codes = isMark ? ["GUESS", "GAP"] : [error.code];
+  const fault = faults.find(({ code, line, table }) => codes.includes(code) && line && !table);
+  if (!fault) return new Error(`Not saved: ${error.message}`);
+  goToFault(fault);
+  const { problem } = fault.cases[0];
+  const text = isMark ? `${fault.place} is still a ${fault.code.toLowerCase()} (${problem}). Settle it in the list below the map.` : problem;
+  return new Error(`Not saved. Line ${fault.line}: ${text}`);
+}
+
 async function save(test) {
-  const kept = session.samples.filter((sample) => sample.isKept || sample === test), saved = await session.save(kept);
+  const kept = session.samples.filter((sample) => sample.isKept || sample === test);
+  const saved = await session.save(kept).catch(async (error) => {
+    throw await describeUnsaved(error);
+  });
   const warning = describeTests(saved.tests, kept), tone = warning ? "attention" : "ok";
   const count = (pattern, noun) => ((found) => found && counted(found, noun))(saved.files.filter((name) => pattern.test(name)).length);
   const files = new Intl.ListFormat("en").format([saved.files[0], count(/^lookups\//, "lookup"), count(/^tests\/.*\.toml$/, "test")].filter(Boolean));
