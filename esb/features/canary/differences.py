@@ -7,6 +7,7 @@ are owed: they stay a problem until they are repaired or acknowledged.
 import asyncio
 import sys
 from collections.abc import Collection, Sequence
+from contextlib import suppress
 from functools import partial
 from time import monotonic
 from typing import Final
@@ -21,6 +22,7 @@ from esb.admin.store.dead_letter_queries import Selection
 from esb.engine.bus import Bus
 from esb.engine.store.journal_chain import OperatorAction, log_action, read_head
 from esb.engine.store.outbox.transaction import Transaction
+from esb.errors import EsbError
 from esb.features.canary import periods, queries
 from esb.features.canary.periods import Difference, Findings, TrialPeriod
 from esb.features.canary.slot import CanarySlot
@@ -82,16 +84,29 @@ async def count_periods(control: ControlBus, *, with_running: bool = False) -> l
     deadline = monotonic() + (REQUEST_S if with_running else BACKGROUND_S)
     counted = []
     async with bus.parts[Tallies].lock:
+        await _forget_running(bus)
         known = await _mark_owed(bus, await control.query(periods.read_periods))
         for period in known:
-            if period.tried == bus.config.hash:
-                await _forget(bus, period)  # it runs now, so its results are the wanted ones
-            elif period.is_owed or with_running:
+            if period.is_owed or with_running:
                 tally = await _count(control, period, _find_last_row(period, known), deadline)
                 if period.is_owed:
                     await _save(bus, period, tally)
                 counted.append(CountedPeriod(period, tally.findings, tally.is_complete))
     return counted
+
+
+async def settle_promoted(bus: Bus) -> None:
+    """Forgets the periods of a promoted configuration at once, before another change can replace it."""
+    with suppress(EsbError):  # the next count does it too
+        async with bus.parts[Tallies].lock:
+            await _forget_running(bus)
+
+
+async def _forget_running(bus: Bus) -> None:
+    """Forgets the periods of the configuration that runs now, because its results are the wanted ones."""
+    for period in await bus.store.query(periods.read_periods):
+        if period.tried == bus.config.hash:
+            await _forget(bus, period)
 
 
 async def _mark_owed(bus: Bus, known: Sequence[TrialPeriod]) -> list[TrialPeriod]:

@@ -12,6 +12,7 @@ from esb.engine.bus import Bus
 from esb.engine.store.config_changes import PlannedChange, read_history
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import ConfigError, EsbError, Problem, describe
+from esb.features.canary.differences import settle_promoted
 from esb.features.canary.slot import CanarySlot
 from esb.features.canary.trial import CanaryTrial
 
@@ -74,6 +75,7 @@ async def promote(bus: Bus, act: OperatorAction, *, dry: bool = False) -> Planne
     )
     if not dry:
         trial.group.promote(act)
+        await settle_promoted(bus)
     return plan
 
 
