@@ -97,6 +97,7 @@ class Events:
         await wait_until(has_compared, "a comparison by the canary")
         for node in self._site.nodes:
             await node.post("/canary/undo", reason="enough was seen")
+            await node.post("/canary/acknowledge", reason="its results were right too")
         self.counts["canaries"] += 1
 
     async def roll_back(self) -> None:

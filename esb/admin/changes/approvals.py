@@ -21,6 +21,16 @@ log = logging.getLogger("esb.config")
 
 BREAK_GLASS = "break-glass"
 """The action of an operator who applies a plan without its signatures."""
+CANNOT_PROMOTE = "it cannot be promoted"
+PROMOTION_CHECK_S = 5.0
+"""Between two checks whether a canary can be promoted."""
+
+
+class NoCanary(EsbError):
+    """No trial runs that could be promoted or undone."""
+
+    code = "S580"
+    admin_status = 409
 
 
 class Trials:

@@ -313,7 +313,7 @@ def _select_acting(remedies: Sequence[Remedy]) -> list[Remedy]:
 
 
 def _count_in_title(problem: ProblemJson) -> str:
-    if "predicate" not in problem:
+    if not problem.get("predicate"):
         return problem["title"]
     return f"{counted(problem['message_count'], 'message')} {problem['predicate']}"
 
@@ -324,7 +324,7 @@ def _name_messages(problem: ProblemJson) -> str:
     The suffix is ". It affects 3 messages: ...", or "" if the problem affects fewer than two.
     """
     count = problem.get("message_count", 0)
-    if count < 2 or "messages" not in problem:
+    if count < 2 or not problem.get("messages"):
         return ""
     more = ", ..." if count > _NAMED_MESSAGES else ""
     return f". It affects {count} messages: {', '.join(problem['messages'][:_NAMED_MESSAGES])}{more}"

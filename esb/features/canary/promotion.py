@@ -4,7 +4,7 @@ import asyncio
 from functools import partial
 
 from esb.admin.changes.applying import apply_config
-from esb.admin.changes.approvals import NotApproved, check_approved
+from esb.admin.changes.approvals import CANNOT_PROMOTE, PROMOTION_CHECK_S, NoCanary, NotApproved, check_approved
 from esb.admin.changes.kept_access import list_access_changes
 from esb.admin.changes.superseded_files import select_superseding
 from esb.config.locations import differs_from_disk
@@ -17,16 +17,6 @@ from esb.features.canary.slot import CanarySlot
 from esb.features.canary.trial import CanaryTrial
 
 PROMOTED = "the configuration on disk is not the running one: {} was promoted, and is not written to {} yet"
-CANNOT_PROMOTE = "it cannot be promoted"
-PROMOTION_CHECK_S = 5.0
-"""Between two checks whether a canary can be promoted."""
-
-
-class NoCanary(EsbError):
-    """No trial runs that could be promoted or undone."""
-
-    code = "S580"
-    admin_status = 409
 
 
 def running_trial(bus: Bus) -> CanaryTrial:

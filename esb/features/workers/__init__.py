@@ -16,7 +16,7 @@ lazy from esb.features.workers.inherited_pauses import inherit_pauses
 lazy from esb.features.workers.spreading import spread_over_workers
 lazy from esb.features.workers.worker import change_owners, join_workers, serve_requests, share_refusals
 
-NEEDS = ("cluster", "canary")
+NEEDS = ("cluster",)
 
 
 @hook

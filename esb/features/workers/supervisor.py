@@ -14,6 +14,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from esb.admin.api.addresses import page_address
+from esb.admin.changes.approvals import PROMOTION_CHECK_S
 from esb.admin.changes.file_watcher import watch_files
 from esb.admin.endpoints import endpoint_of
 from esb.admin.monitoring.status import read_status
@@ -30,7 +31,6 @@ from esb.config.model import Config
 from esb.config.tools.describe import describe_inputs
 from esb.engine.tasks import watched_tasks
 from esb.errors import Busy
-from esb.features.canary.promotion import PROMOTION_CHECK_S
 from esb.features.workers.start_reports import StartReports
 from esb.features.workers.workers_api import WorkersClient, serve_workers_api
 from esb.hooks import call_hook

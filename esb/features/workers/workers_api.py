@@ -21,9 +21,9 @@ from esb.admin.api.members import READ_TIMEOUT_S, call_worker, encode_request
 from esb.admin.api.merge_responses import NO_WORKER, Replies, merge_responses
 from esb.admin.api.merge_rules import MemberResponse
 from esb.admin.api.problem_responses import problem
-from esb.admin.changes.approvals import NotApproved
+from esb.admin.changes.approvals import CANNOT_PROMOTE, NoCanary, NotApproved
 from esb.admin.changes.plan_process import PLAN_TIMEOUT_S
-from esb.admin.endpoints import Endpoint, endpoint_of, find_endpoint
+from esb.admin.endpoints import Endpoint, find_endpoint
 from esb.admin.monitoring.metrics import failed_logins_counter, write_metrics
 from esb.admin.monitoring.status_gauges import problem_gauge
 from esb.admin.request_parsing import parse_action
@@ -34,8 +34,6 @@ from esb.config.locations import copy_worker_snapshot
 from esb.config.model import Config
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import Busy, ConfigError
-from esb.features.canary.endpoints import undo_canary
-from esb.features.canary.promotion import CANNOT_PROMOTE, NoCanary
 from esb.features.workers.backup import back_up_workers
 from esb.groups import group_pairs
 from esb.redaction import Secrets
@@ -127,7 +125,7 @@ class WorkersClient:
         if status in (200, 503) or response.get("code") in (NoCanary.code, NotApproved.code):
             return
         why = f"{CANNOT_PROMOTE}: {response.get('detail') or response['title']}"
-        await self.request(endpoint_of(undo_canary), {"actor": "bus", "reason": why})
+        await self.request(find_endpoint("POST", "/canary/undo"), {"actor": "bus", "reason": why})
 
     async def change_all(self, path: str, fields: Mapping[str, Any]) -> tuple[int, Any]:
         """Applies a change to all workers or to none: a dry run asks each of them first."""

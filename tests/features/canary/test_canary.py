@@ -11,7 +11,7 @@ from support.waiting import until
 
 from esb.admin.changes import applying as history
 from esb.admin.changes import config_versions as tables
-from esb.admin.changes.approvals import ChangeState, NotApproved
+from esb.admin.changes.approvals import ChangeState, NoCanary, NotApproved
 from esb.admin.control_bus import create_control_bus
 from esb.admin.monitoring.metrics import Metrics
 from esb.admin.monitoring.status import read_status
@@ -26,7 +26,7 @@ from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.errors import ConfigError
 from esb.features.canary.control import load_candidate, start, start_configured
 from esb.features.canary.endpoints import canary_status
-from esb.features.canary.promotion import NoCanary, promote, promote_automatically
+from esb.features.canary.promotion import promote, promote_automatically
 from esb.features.canary.slot import CanarySlot
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config

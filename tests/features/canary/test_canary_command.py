@@ -56,6 +56,8 @@ def test_a_restart_resumes_neither_an_undone_nor_a_promoted_canary(tmp_path: Pat
     (tmp_path / "next.toml").rename(tmp_path / "routes.toml")
     with shop.running():
         assert shop.json("status")["hash"] == tried
+        assert "! 1 message reached out with other content" in shop.call("canary", "status").output
+        assert shop.json("canary", "undo", "--acknowledge")["messages"] == 1
         assert shop.json("status")["problems"] == []
         output = shop.call("rollback")
         assert output.exit_code == 0, "though the file is gone that the configuration before wanted to try"
