@@ -30,7 +30,7 @@ from esb.engine.store.outbox.transaction import read_deliveries
 from esb.engine.store.records import BusinessKeys, StoredDelivery
 from esb.engine.store.sqlite.body_table import file_of
 from esb.engine.store.sqlite.selects import select_value
-from esb.engine.store.staged.edited_bodies import CorrectedValues
+from esb.engine.store.staged.edited_bodies import CorrectedValues, list_values, with_earlier_values
 from esb.engine.store.staged.open_messages import stored_messages
 from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import MessageError, NotReady
@@ -148,21 +148,17 @@ def _correct_keys(
     """Adds the corrected values to the business keys. The old ones stay, because the sender knows only those."""
     keys = dict(stored)
     for name in templates.keys() & stored.keys():
-        known = _as_list(stored[name])
+        known = list_values(stored[name])
         fill = partial(_fill_items, templates[name])
         with suppress(LookupError, BadRequest):
             new = _follow(templates[name].text, fill, partial(_are_among, known), readings)
             if not _are_among(known, new):
-                keys[name] = list(dict.fromkeys([*new, *known]))
-    return keys
+                keys[name] = new
+    return with_earlier_values(keys, stored)
 
 
 def _fill_items(template: KeyTemplate, scope: MessageScope) -> list[str]:
-    return _as_list(template.fill_items(scope) or [])
-
-
-def _as_list(value: str | Sequence[str]) -> list[str]:
-    return [value] if isinstance(value, str) else list(value)
+    return list_values(template.fill_items(scope) or [])
 
 
 def _are_among(known: Sequence[str], values: Sequence[str]) -> bool:

@@ -167,7 +167,7 @@ def edit_held(
     else:
         raise click.UsageError("several items need a folder with one file per ID")
     items = read_dead_letters(file, kind, selection, whole=False) if response["edited"] else ()
-    found = [{"address": item["address"], "effects": item["effects"]} for item in items if item["edited"]]
+    found = [{"address": item["address"], "effects": item.get("effects", [])} for item in items if item["edited"]]
     destination: Destination = merge_values(found, Destination) or {"address": [], "effects": []}
     print_with_next({**response, **destination}, as_json, _print_edited)
 

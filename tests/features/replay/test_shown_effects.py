@@ -164,6 +164,9 @@ async def test_a_corrected_message_shows_where_it_would_go(tmp_path: Path) -> No
         page = await submit(bus.client, address, "/fix", text='{"receipt": "K-2", "cents": 1}')
         assert "1 to erp: replaces" in page
         assert "PUT https://erp.example.org/sales/K-2" in page
+        await submit(bus.client, address, "/fix", release="1")
+        for receipt in ("K-1", "K-2"):
+            assert len((await (await bus.client.get(f"/messages?key={receipt}")).json())["messages"]) == 1, receipt
 
 
 @pytest.mark.quick

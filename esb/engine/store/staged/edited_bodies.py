@@ -1,6 +1,6 @@
 """Stores the edited bodies of messages and deliveries. The original is kept beside the last edit."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from msgspec import Struct
@@ -38,6 +38,21 @@ def apply_corrected(
         db.execute("UPDATE delivery SET batch = '' WHERE id = ?", (row,))  # a batch has one address
     others = {name: value for name, value in values.items() if name != UNCORRECTED_KEY}
     return {**others, **corrected.values}
+
+
+def with_earlier_values(corrected: BusinessKeys, before: BusinessKeys) -> BusinessKeys:
+    """Adds to the business keys of a correction their old values, because the sender knows only those."""
+    keys = dict(corrected)
+    for name in keys.keys() & before.keys():
+        new, known = (list_values(value) for value in (keys[name], before[name]))
+        if not set(known) <= set(new):
+            keys[name] = list(dict.fromkeys([*new, *known]))
+    return keys
+
+
+def list_values(value: str | Sequence[str]) -> list[str]:
+    """Returns the values of one business key."""
+    return [value] if isinstance(value, str) else list(value)
 
 
 def correct_message(transaction: Transaction, row: int, body: NewBody) -> None:
