@@ -212,12 +212,15 @@ class HoldJson(TypedDict, total=False):
 
     `hold` decides which actions can work, and `waivable` is the rule that a waiver would pass. `advised` is the action
     that the cause makes the right one, or "". `is_reconfigured` means that the running configuration is not the one
-    that planned the message.
+    that planned the message. An item that a `doubt` holds may have the `reading` that a waiver would accept.
     """
 
     hold: str
     advised: str
     waivable: str
+    doubt: str
+    reading: str
+    is_harmful: bool
     is_reconfigured: bool
 
 

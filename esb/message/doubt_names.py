@@ -13,6 +13,7 @@ INCOMPLETE_GROUP: Final = "incomplete-group"
 USED_NUMBER: Final = "used-number"
 UNEXPECTED_DOCUMENT: Final = "unexpected-document"
 NOT_FOUND_PAGE: Final = "not-found-page"
+NEWER_VALUE: Final = "newer-value"
 NO_ROW: Final = "no-row"
 OTHER_DOUBT: Final = "other"
 """The name of a guess to which a plugin has given none."""
@@ -59,7 +60,7 @@ DOUBTS: Final[Mapping[str, tuple[str, ...]]] = {
     "missed-path": ("in another place or spelling stays readable",),
     "list-in-sql": ("is compared as one string of JSON",),
     "missing-foot": ("the line that foot leaves out",),
-    "newer-value": (
+    NEWER_VALUE: (
         "has overwritten the values of a newer file",
         "its file would overwrite the values of a newer file",
         "corrected rows may overwrite a newer value",
@@ -116,7 +117,7 @@ DOUBTS: Final[Mapping[str, tuple[str, ...]]] = {
 """Each name, with words from the meanings of its guesses."""
 
 _PLUGIN_DOUBT: Final = re.compile(r"[\w-]+\.[\w-]+")
-_NAMED_MEANING: Final = re.compile(rf"\(doubt ({_PLUGIN_DOUBT.pattern})\)")
+_NAMED_MEANING: Final = re.compile(rf"\(doubt ({_PLUGIN_DOUBT.pattern})(?:, if accepted: ([^()]+))?\)")
 
 
 def name_doubt(text: str) -> str:
@@ -132,8 +133,19 @@ def is_doubt_name(name: str) -> bool:
     return name in DOUBTS or _PLUGIN_DOUBT.fullmatch(name) is not None
 
 
-def with_doubt_name(meaning: str, name: str) -> str:
-    """Returns the meaning of a plugin's guess together with its name. Raises ValueError for a name of another form."""
+def find_plugin_reading(text: str) -> str:
+    """Returns the reading that `with_doubt_name` has written into the meaning of a plugin's guess, or ""."""
+    named = _NAMED_MEANING.search(text)
+    return (named[2] or "") if named else ""
+
+
+def with_doubt_name(meaning: str, name: str, reading: str = "") -> str:
+    """Returns the meaning of a plugin's guess together with its name and its reading.
+
+    Raises ValueError for a name of another form, and for a reading with parentheses.
+    """
     if not _PLUGIN_DOUBT.fullmatch(name):
         raise ValueError(f'the doubt "{name}" needs the form PLUGIN.NAME, such as "acme.unit"')
-    return f"{meaning} (doubt {name})"
+    if "(" in reading or ")" in reading:
+        raise ValueError(f'the reading of the doubt "{name}" must be one sentence without parentheses')
+    return f"{meaning} (doubt {name}, if accepted: {reading})" if reading else f"{meaning} (doubt {name})"

@@ -123,13 +123,20 @@ def test_one_command_finds_and_repairs_all_kinds(tmp_path: Path, workers: str) -
     assert "no selected item is held" in shop.call("held", "show", parked).stderr
 
 
-def test_a_doubted_message_is_shown_with_the_lines_of_its_waiver(shop: Shop) -> None:
+def test_a_doubted_message_is_shown_with_its_waiver_and_sent_after_a_preview(shop: Shop) -> None:
     uid = shop.send("doubted", '{"at": 2026011510}')
     lines = [line.strip() for line in shop.call("held", "show", uid).stdout.splitlines()]
     start = lines.index("[[waive]]")
     [waiver] = tomllib.loads("\n".join(lines[start : start + 5]))["waive"]
     assert (waiver["code"], waiver["doubt"], waiver["reason"]) == ("W481", "date-as-seconds", "")
     assert waiver["at"].startswith("route.doubted.do.1")
+
+    [item] = shop.json("held", "show", uid)["letters"]
+    arguments = ("held", "waive", uid, "--rule", item["waivable"], "--why", "it is right", "--diff")
+    assert shop.call(*arguments).stdout.startswith("1 to ")
+    command = shlex.split(shop.json(*arguments)["next"])
+    assert {"--seen", "--configuration"} <= set(command)
+    assert shop.call(*command[1:]).stdout.startswith("1 waived")
 
 
 def test_a_doubted_message_is_shown_with_the_value_in_doubt(shop: Shop) -> None:

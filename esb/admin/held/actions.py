@@ -30,10 +30,12 @@ ACTIONS: Final[Mapping[str, tuple[HeldAction, ...]]] = {
     "unstored": ("discard",),
     "whole-list": ("discard", "try-again"),
     # Other facts.
+    "asked-once": ("send-anyway", "correct", "discard"),
     "broken-rule": ("correct", "try-again", "send-anyway", "discard"),
     "changed-write": ("send-anyway", "correct", "discard"),
     "failed": ("try-again", "correct", "discard"),
     "invalid": ("correct", "try-again", "discard"),
+    "no-reading": ("try-again", "correct", "discard"),
     "parked-by-case": ("try-again", "correct", "discard"),
     "replaced": ("discard", "correct", "send-anyway"),
     "same-id": ("send-anyway", "correct", "try-again", "discard"),
@@ -46,8 +48,10 @@ ACTIONS: Final[Mapping[str, tuple[HeldAction, ...]]] = {
 OVERWRITING_HOLDS: Final = frozenset({"order-unknown", "outdated", "replaced"})
 """To send such an item anyway is to overwrite a value that may be newer."""
 
+DOUBT_HOLDS: Final = frozenset({"asked-once", "doubted", "no-reading"})
+"""A doubt holds such an item. Every release accepts an "asked-once", and none accepts a "no-reading"."""
+
 _DATA_CLASSES: Final = ("decode", "encode", "invalid", "expression")
-_DOUBT_CODE: Final = "W481"
 _NEEDLESS_HOLDS: Final = ("corrected", "duplicate", "replaced", "unstored")
 """The target has the content of such an item or a newer one, or the item cannot be sent at all."""
 _PASSING_CLASSES: Final = frozenset({"transient", "throttled"})
@@ -79,16 +83,14 @@ class Circumstances(Struct, frozen=True, kw_only=True):
     """Whether the wrong value may come from the response of another system."""
 
 
-def name_hold(
-    cause: Cause, state: str, error_class: str, *, code: str = "", rule: str = "", maybe_sent: bool = False
-) -> str:
+def name_hold(cause: Cause, state: str, error_class: str, *, rule: str = "", maybe_sent: bool = False) -> str:
     """Classifies why an item is held, as a key of ACTIONS. `rule` is a rule that the item has broken and that can be
     waived.
     """
     if cause in ACTIONS:
         return cause
     if rule:
-        return "doubted" if code == _DOUBT_CODE else "broken-rule"
+        return "broken-rule"
     if error_class == "permanent":
         return "rejected"
     if state == "parked" and (maybe_sent or error_class == "unknown"):

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from esb.admin.access.redactor import Redactor
 from esb.admin.access.withheld_fields import Decisions, Errors
 from esb.admin.held.actions import Circumstances, advise, list_actions, name_hold
-from esb.admin.held.doubt_waivers import list_waivers
+from esb.admin.held.doubt_waivers import HeldDoubt, list_doubts, list_waivers
 from esb.admin.held.failing_step import FailurePoint
 from esb.admin.held.release_preview import ReleasePreview
 from esb.admin.held.row_editing import CsvForm
@@ -39,7 +39,6 @@ from esb.admin.store_access import StoreAccess
 from esb.config.contracts.waivers import FINDING_CODES, broken_rules, rule_name
 from esb.config.model import Config
 from esb.config.sections.part_keys import part_once
-from esb.config.specs.routes import RouteSpec
 from esb.engine.routing.plan_context import decisions_to_show
 from esb.engine.staged.bad_parts import TooManyBadParts
 from esb.engine.store.outbox.newer_values import Outdated
@@ -199,7 +198,7 @@ class DeadLetterDetails(Struct, frozen=True):
             "conflict": None,
             "release": None,
             "responses": await responses.describe(redactor, cut, knows_secrets=content.failing is not None),
-            "waivers": list_waivers(record, self.config),
+            "waivers": list_waivers(record.letter, record.journey.trace, self.config),
             "next": "",
         }
 
@@ -210,7 +209,7 @@ class DeadLetterDetails(Struct, frozen=True):
         record = await self.access.query(dead_letter_queries.read_details, name)
         if record is None:
             return {}
-        hold = _describe_hold(record, outdated, self.config.routes.get(record.letter.route))
+        hold = _describe_hold(record, outdated, self.config)
         facts = await self.access.query(_read_circumstances, record, self.config)
         return {
             **hold,
@@ -330,14 +329,17 @@ def _pair_bodies(content: BodyVersions, shown: VersionsJson) -> list[tuple[bytes
     return [(data, body.get("text", "")) for data, body in pairs if data is not None and body is not None]
 
 
-def _describe_hold(record: DeadLetterRecord, outdated: Outdated | None, route: RouteSpec | None) -> HoldJson:
+def _describe_hold(record: DeadLetterRecord, outdated: Outdated | None, config: Config) -> HoldJson:
     """Classifies why an item is held, with regard to newer values, and names the rule that can be waived."""
     letter = record.letter
     can_waive = letter.state == "quarantined" and record.code in (*FINDING_CODES, TooManyBadParts.code)
     rule = broken_rules({"errors": record.errors})[0] if can_waive else ""
-    hold = name_hold(
-        letter.cause, letter.state, error_class_of(record), code=record.code, rule=rule, maybe_sent=record.maybe_sent
-    )
+    hold = name_hold(letter.cause, letter.state, error_class_of(record), rule=rule, maybe_sent=record.maybe_sent)
+    route = config.routes.get(letter.route)
+    decision: HoldJson = {"waivable": rule}
+    if doubts := list_doubts(letter, record.journey.trace, config):
+        decision = _describe_doubt(doubts[0])
+        hold = decision["hold"] if letter.cause in ("", "doubted") else hold
     if hold == "undecided" and record.step == "cases":
         hold = "parked-by-case"  # it has no target to which it could be sent anyway
     is_row_of_file = record.journey.message.made == "part" and file_name(record.journey.source)
@@ -351,7 +353,19 @@ def _describe_hold(record: DeadLetterRecord, outdated: Outdated | None, route: R
         is_certain = outdated.is_needless and outdated.has_arrived and not outdated.doubt
         uncertain = "outdated" if "try-again" in list_actions(hold) else "order-unknown"
         hold = "replaced" if is_certain else uncertain
-    return {"hold": hold, "waivable": rule}
+    return {**decision, "hold": hold}
+
+
+def _describe_doubt(doubt: HeldDoubt) -> HoldJson:
+    if doubt.reading is None:
+        return {"hold": "no-reading", "waivable": "", "doubt": doubt.name}
+    return {
+        "hold": "asked-once" if doubt.is_asked_once else "doubted",
+        "waivable": doubt.rule,
+        "doubt": doubt.name,
+        "reading": doubt.reading.text,
+        "is_harmful": doubt.reading.is_harmful,
+    }
 
 
 def _read_circumstances(db: sqlite3.Connection, record: DeadLetterRecord, config: Config) -> Circumstances:

@@ -1,5 +1,9 @@
 """Words for the outcomes of a release or replay. Commands and pages share them."""
 
+from collections import Counter
+from collections.abc import Mapping
+from typing import Any
+
 lazy from esb.admin.held.outcome_counts import Counts, OutcomeCounts
 lazy from esb.admin.held.outcome_watch import Outcomes
 
@@ -27,3 +31,20 @@ def describe_resumed(target: str) -> str:
 def describe_halts(outcomes: Outcomes) -> list[str]:
     """Says why released items wait, for each target that accepts nothing."""
     return [f"{halt['name']} accepts nothing now, {halt['why']}" for halt in outcomes["halts"]]
+
+
+def describe_waived(preview: Mapping[str, Any]) -> str:
+    """Sums up the preview of a waiver, as in "3 to erp, 1 dropped, 1 held again"."""
+    by_target = Counter[str]()
+    for effect in preview["effects"]:
+        by_target[effect["target"]] += effect["count"]
+    counts = {f"to {target}": count for target, count in by_target.items()}
+    counts |= {
+        "dropped": preview["dropped"],
+        "held again": preview["tried"] - preview["ready"],
+        "depending on a reply": preview["lacking_reply"],
+        "held for another reason": preview["left"],
+        "not checked": preview["selected"] - preview["tried"] - preview["left"],
+    }
+    parts = [f"{count:,} {words}" for words, count in counts.items() if count]
+    return ", ".join(parts) or "No target gets anything yet"

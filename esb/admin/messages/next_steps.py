@@ -8,7 +8,7 @@ import shlex
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.admin.held.actions import OVERWRITING_HOLDS, HeldAction, list_actions, name_hold
+from esb.admin.held.actions import DOUBT_HOLDS, OVERWRITING_HOLDS, HeldAction, list_actions, name_hold
 from esb.admin.store.dead_letter_queries import DeadLetterRecord
 from esb.engine.store.journeys import DeliveryRow, Journey
 from esb.engine.store.outbox.rows import HELD_STATES
@@ -30,6 +30,7 @@ _CLASS_OF_CODE = {
 _REMEDIES = {
     "doubted": "write what the hint says, and run esb apply unless it asks for a restart",
     "no-case": "add a case to route {route}",
+    "no-reading": "remove the cause that its reason names",
     "no-target": "add the target {target} again",
     "parked-by-case": "remove the cause that its reason names",
     "resembled": "compare it with the later file. If its rows have not arrived, remove the cause",
@@ -69,7 +70,7 @@ _INTRODUCTIONS = {
     ("discard", "whole-list"): "send the corrected list, then discard this one:",
 }
 """The words before a command, where the name of the action says too little."""
-_REPLANNED_HOLDS = ("doubted", "outdated", "rejected")
+_REPLANNED_HOLDS = ("doubted", "no-reading", "outdated", "rejected")
 """A release would send the stored output of such a delivery, so another try needs a replay."""
 
 
@@ -191,7 +192,7 @@ def _try_again_command(item: HeldFacts) -> str:
     because it holds its items again unless it is decided.
     """
     selection = f"--group {shlex.quote(item.group)}" if item.group else item.id
-    if item.hold == "doubted":
+    if item.hold in DOUBT_HOLDS:
         return f"replay {selection} --through now" if item.target else f"release {selection}"
     if _needs_replay(item):
         return f"replay {selection} --through now --diff"

@@ -13,7 +13,7 @@ from esb.admin.store.message_queries import find_delivery
 from esb.engine.store.journeys import delivery_id
 from esb.engine.store.outbox.facts import IS_NOT_IN_TURN, IS_REQUEST, IS_TO_RECIPIENT
 from esb.engine.store.outbox.reentry import IS_HELD
-from esb.engine.store.outbox.rows import HAS_RECIPIENTS, unpack_values
+from esb.engine.store.outbox.rows import HAS_RECIPIENTS, marking_damage, unpack_values
 from esb.engine.store.parts.registry import rows_of
 from esb.engine.store.sqlite.selects import Columns
 from esb.engine.store.sqlite.uid_index import find_row
@@ -198,3 +198,10 @@ def _state_of_delivery(delivery: Any) -> OutcomeState:
     if delivery.attempts:
         return "retried"
     return "waiting" if delivery.first_in_line in _HELD_DELIVERY else "sending"
+
+
+def read_traces(db: sqlite3.Connection, rows: Sequence[int]) -> dict[int, bytes]:
+    """Reads the stored decisions of these messages, by row. Damaged ones count as none."""
+    query = "SELECT id, trace FROM message WHERE id IN (SELECT value FROM json_each(?))"
+    found = marking_damage(db.execute(query, (json.dumps(rows),)), instead=b"")
+    return {row: trace or b"" for row, trace in found.fetchall()}

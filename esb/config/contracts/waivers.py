@@ -33,6 +33,17 @@ def rule_name(message: str, place: str) -> str:
     return message.removeprefix(RULE_PREFIX) if message.startswith(RULE_PREFIX) else _INDEX.sub("[]", place)
 
 
+def doubt_rule(doubt: str, place: str) -> str:
+    """The name under which a doubt at a place of the configuration is waived for one item."""
+    return f"{rule_name('', place)}:{doubt}"
+
+
+def split_doubt_rule(rule: str) -> tuple[str, str]:
+    """Returns the doubt and the place that `doubt_rule` has joined."""
+    place, _, doubt = rule.rpartition(":")
+    return doubt, place
+
+
 def broken_rules(decision: Mapping[str, Any]) -> list[str]:
     """The names of the rules that a message broke, from its stored decision log, the most severe first."""
     return list(dict.fromkeys(rule_name(item["message"], item.get("place", "")) for item in decision.get("errors", ())))
@@ -41,6 +52,12 @@ def broken_rules(decision: Mapping[str, Any]) -> list[str]:
 def waivers_of(source: Mapping[str, Any]) -> Sequence[Waiver]:
     """The waivers of a message, from its `source`."""
     return [Waiver(**item) for item in source.get(WAIVED_KEY, ())]
+
+
+def with_waivers(source: Mapping[str, Any], rules: Sequence[str], by: str = "", why: str = "") -> dict[str, Any]:
+    """Returns the `source` of a message for which these rules are waived too."""
+    others = [item for item in source.get(WAIVED_KEY, ()) if item["rule"] not in rules]
+    return {**source, WAIVED_KEY: [*others, *({"rule": rule, "by": by, "why": why} for rule in rules)]}
 
 
 def apply_waivers(error: MessageError, waivers: Sequence[Waiver]) -> tuple[list[Waiver], MessageError | None]:

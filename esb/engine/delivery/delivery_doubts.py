@@ -6,6 +6,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from esb.clock import Clock
+from esb.config.contracts.waivers import with_waivers
 from esb.config.sections.waivers import GUESS_WARNING, suggest_doubt_waiver
 from esb.engine.routing.guesses.doubts import Doubt, DoubtWarnings
 from esb.engine.routing.relay_notices import note_if_stale
@@ -14,6 +15,7 @@ from esb.engine.store.records import StoredDelivery
 from esb.errors import Rejected
 from esb.message.delivery_marks import INSISTED_KEY
 from esb.message.doubt_names import NO_ROW, name_doubt
+from esb.message.doubt_readings import find_reading
 from esb.message.guesses import WORK, Guess, Listener, call_with, ignore_guess
 
 HeldRows = list[tuple[StoredDelivery, Exception]]
@@ -40,10 +42,10 @@ class DeliveryDoubts:
         """Returns the callback that parks a delivery when its adapter reports a doubtful guess before sending
         (`Exchange.hold`).
 
-        The callback raises the error that parks the delivery, unless an operator has insisted.
+        The callback raises the error that parks the delivery, unless an operator has accepted that doubt.
         """
         if INSISTED_KEY in delivery.values:
-            return partial(self._hold_released, delivery.route)
+            return partial(self._hold, delivery.route, insisted=delivery.values[INSISTED_KEY])
         hold = self._holds.get(delivery.route)
         if hold is None:
             hold = self._holds[delivery.route] = partial(self._hold, delivery.route)
@@ -72,37 +74,37 @@ class DeliveryDoubts:
         (`find_stored`). A batch that was tried keeps its members.
         """
         held = await self.find_overtaken(rows) if self.find_overtaken else []
-        untried = [row for row in rows if not row.batch and INSISTED_KEY not in row.values]
+        untried = [row for row in rows if not row.batch]
         if not untried or self.find_stored is None:
             return held
         doubts = await self.find_stored(untried)
         overtaken = {row.id for row, _ in held}
-        errors = [(row, self._find_error(doubt, row.route)) for row, doubt in doubts if row.id not in overtaken]
+        errors = [
+            (row, self._find_error(doubt, row.route, row.values.get(INSISTED_KEY)))
+            for row, doubt in doubts
+            if row.id not in overtaken
+        ]
         return held + [(row, error) for row, error in errors if error is not None]
 
-    def _hold_released(self, route: str, guess: Guess) -> None:
-        """Parks a released delivery again if its UPDATE still finds no row.
-
-        To insist on it would only discard its values.
-        """
-        if name_doubt(guess.meaning) == NO_ROW:
-            self._hold(route, guess)
-
-    def _hold(self, route: str, guess: Guess) -> None:
-        error = self._find_error(Doubt.of(guess), route)
+    def _hold(self, route: str, guess: Guess, insisted: str | None = None) -> None:
+        error = self._find_error(Doubt.of(guess), route, insisted)
         if error is not None:
             raise error
 
-    def _find_error(self, doubt: Doubt, route: str) -> Rejected | None:
+    def _find_error(self, doubt: Doubt, route: str, insisted: str | None) -> Rejected | None:
         """Builds the error that holds a delivery back for an operator, because a guess of esb (`doubt`) has probably
-        made it wrong. Returns None when no warning applies.
+        made it wrong. Returns None when no warning applies. `insisted` is the delivery's INSISTED_KEY.
         """
+        if insisted == "" and name_doubt(doubt.meaning) != NO_ROW:
+            return None
         if self._warnings.config is not self._running.config:
             self._warnings = DoubtWarnings(self._running.config, self._running.services.zone)
-        warning = self._warnings.find(doubt, route, self._clock.now())
+        waivers = with_waivers({}, (insisted or "").splitlines())
+        warning = self._warnings.find(doubt, route, self._clock.now(), waivers)
         if warning is None:
             return None
-        advice = f"If the result is right as it is, send it anyway, or write {suggest_doubt_waiver(warning)}"
+        once = "send it anyway, or " if find_reading(doubt.meaning) else ""
+        advice = f"If the result is right as it is, {once}write {suggest_doubt_waiver(warning)}"
         reason = f"{self._warnings.describe(warning)}. {advice}"
         error = Rejected(reason, code=GUESS_WARNING)
         error.needs_consent = True

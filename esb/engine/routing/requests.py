@@ -84,7 +84,7 @@ class AnsweredStep:
     def _note_refusals(self) -> None:
         for target in self._refused:
             meaning = f'{target} has refused a lookup or its response is incomplete, and that counts as "not found"'
-            remedy = "look up the cause with esb trace. Then correct the request, the rights or max_reply"
+            remedy = "look up the cause in the message's attempts. Then correct the request, the rights or max_reply"
             note_guess(meaning, remedy, is_notice=True)
 
     def _note_web_pages(self) -> None:

@@ -54,13 +54,22 @@ async def begin_draft(control: ControlBus, caller: ActingUser, file: str, route:
 
 @post("/drafts/open", seen=NO_PREVIEW, role="admin", ask="first", has_written_names=True)
 async def open_file(control: ControlBus, request: OpenRequest) -> DraftSummary:
-    """Begins a draft with the running text of a file."""
+    """Begins a draft with the running text of a file, and adds the lines of `append` at its end."""
     bus = control.require_bus()
     texts = bus.config.file_texts
     file = check_name("file", request.get("file") or bus.config.file.name, texts)
     hidden = await asyncio.to_thread(find_hidden, bus, file, texts[file])
-    draft = replace(await begin_draft(control, request, file), base=texts[file], text=hidden.hide())
+    text = hidden.hide()
+    if appended := request.get("append"):
+        _require_short(appended)
+        text = with_line_ends(f"{text.rstrip()}\n\n{appended}\n", texts[file])
+    draft = replace(await begin_draft(control, request, file), base=texts[file], text=text)
     return summarize(await save_draft(control, draft))
+
+
+def _require_short(text: str) -> None:
+    if len(text) > MAX_TEXT_CHARS:
+        raise BadRequest(f"the text has more than {MAX_TEXT_CHARS:,} characters")
 
 
 async def _read_edit(control: ControlBus, request: RevisionRequest) -> ConfigDraft:
@@ -73,8 +82,7 @@ async def _read_edit(control: ControlBus, request: RevisionRequest) -> ConfigDra
 @post("/drafts/save", seen="revision", role="admin", ask="first", has_written_names=True)
 async def save_text(control: ControlBus, request: SaveRequest) -> DraftSummary:
     """Saves the edited text of a draft, even if the text has errors."""
-    if len(request["text"]) > MAX_TEXT_CHARS:
-        raise BadRequest(f"the text has more than {MAX_TEXT_CHARS:,} characters")
+    _require_short(request["text"])
     draft = await _read_edit(control, request)
     text = with_line_ends(request["text"].removeprefix("\ufeff"), draft.base)
     if text != draft.text:

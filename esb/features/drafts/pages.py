@@ -9,6 +9,7 @@ from esb.admin.endpoints.declarations import Handler
 from esb.admin.request_parsing import parse_integer
 from esb.admin.request_types import ApproveRequest
 from esb.admin.serializers import NodeList
+from esb.config.sections.waivers import format_waiver
 from esb.features.drafts import editing, viewing
 from esb.features.drafts.applying import apply_draft
 from esb.features.drafts.requests import (
@@ -46,7 +47,12 @@ async def list_drafts(page_request: PageRequest) -> web.Response:
 
 
 async def open_file(page_request: PageRequest) -> web.Response:
-    draft = await page_request.post(editing.open_file, OpenRequest(file=(await page_request.form()).get("file")))
+    """Opens a draft of the file that the form names, or one that ends with the waiver of the form's doubt."""
+    form = await page_request.form()
+    request = OpenRequest(file=form.get("file"))
+    if form.get("doubt"):
+        request["append"] = format_waiver(form["doubt"], form.get("place", ""), form.get("why", "").strip())
+    draft = await page_request.post(editing.open_file, request)
     return page_request.redirect(url(HOME, draft["draft"]))
 
 

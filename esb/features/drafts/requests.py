@@ -22,6 +22,7 @@ class OpenRequest(ActingUser, total=False):
     """A request to begin a draft of a file, by default of the main file."""
 
     file: str | None
+    append: str
 
 
 class SaveRequest(RevisionRequest):

@@ -132,6 +132,7 @@ async def send_selection_anyway(page_request: PageRequest, selection: HeldSelect
     if not form.get("rule"):
         return await release_selection(page_request, selection)
     request = WaiveRequest(**_change(selection), rule=form["rule"], keep_newer=not form.get("overwrite"), reason=reason)
+    request["configuration"] = form.get("configuration")
     found = await page_request.post(waive_rule, request)
     return _report_release(page_request, selection, found)
 

@@ -35,6 +35,8 @@ class OfferedActions(Struct, frozen=True, kw_only=True):
     advised: HeldAction | None
     hold: str = ""
     rule: str = ""
+    reading: str = ""
+    is_harmful: bool = False
     is_reconfigured: bool = False
     correction: Correction | None = None
 
@@ -52,7 +54,7 @@ def make_offer(
     "Send anyway" overrides one rule or doubt, so it needs a common cause.
     """
     first = members[0]
-    if len({(item["group"], item.get("hold")) for item in members}) > 1:
+    if len({(item["group"], item.get("hold"), item.get("waivable")) for item in members}) > 1:
         may_try = all("hold" in item and "try-again" in list_actions(item["hold"]) for item in members)
         common: list[HeldAction] = ["try-again", "discard"] if may_try else ["discard"]
         return OfferedActions(selection=selection, count=count, example=example, actions=common, advised=None)
@@ -69,6 +71,8 @@ def make_offer(
         advised=next((action for action in list_actions(hold) if advice == {action}), None),
         hold=hold,
         rule=first.get("waivable", ""),
+        reading=first.get("reading", ""),
+        is_harmful=first.get("is_harmful", False),
         is_reconfigured=first.get("is_reconfigured", False),
     )
 

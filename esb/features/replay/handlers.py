@@ -99,6 +99,7 @@ class ReplayPreview(WithNext, WithSeen):
 
     `unpaired` counts the items that equal no corrected row or document, and stay held for that. `unsure` counts the
     items on which `pair_by` decides. An operator's replay resumes the `resumable` targets among the `halts`.
+    `dropped` counts the ready items that no target would get, and `left` the items that `waive` does not hold.
     """
 
     selected: int
@@ -107,6 +108,8 @@ class ReplayPreview(WithNext, WithSeen):
     tried: int
     ready: int
     lacking_reply: int
+    dropped: int
+    left: int
     replaces_edits: int
     unpaired: int
     unsure: int
@@ -231,6 +234,8 @@ async def preview_replay(control: ControlBus, request: PreviewRequest) -> Replay
         "tried": len(trials),
         "ready": len(ready),
         "lacking_reply": sum(item.lacks_reply for item in ready),
+        "dropped": sum(item.is_dropped for item in ready),
+        "left": len(items[:MAX_TRIED]) - len(trials),
         "replaces_edits": count_replaced_edits(ready),
         "unpaired": sum(item.cause in UNPAIRED for item in trials),
         "unsure": sum((item.cause or item.doubt) in (Cause.UNSURE_ROW, Cause.MORE_ROWS) for item in trials),

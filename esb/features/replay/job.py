@@ -68,7 +68,7 @@ async def open_planning(control: ControlBus, request: Mapping[str, Any]) -> Asyn
     through = parse_through(request)
     plan = through.removeprefix("plan:")
     if plan == through:
-        yield Planning(bus.config, bus.registry, through == "sent", command_of(request))
+        yield Planning(bus.config, bus.registry, through == "sent", command_of(request), waive=request.get("waive", ""))
     elif applied := await control.query(config_history.find_applied, plan):
         async with control.past_configs.open_config(applied) as config:
             yield Planning(config, bus.registry, command=command_of(request))

@@ -22,6 +22,7 @@ from esb.features.page.rendering import command, url
 from esb.features.page.waiting_update import read_outdated
 from esb.features.replay import again_pages, handlers
 from esb.features.replay.again_pages import NO_CONSENT, lacks_consent
+from esb.features.replay.anyway_page import show_anyway
 from esb.features.replay.defaults import DEFAULT_WAIT, list_repeatable
 from esb.features.replay.handlers import (
     ReplayJson,
@@ -228,6 +229,7 @@ PAGE_PART: Final = PagePart(
         Page("POST", "/ui/messages/{id}/again", send_again),
         Page("GET", "/ui/held/{kind}/replay", show_dry_run),
         Page("POST", "/ui/held/{kind}/replay", start),
+        Page("GET", "/ui/held/{kind}/send-anyway", show_anyway),
         Page("GET", "/ui/replays", list_replays, is_live=True),
         Page("GET", "/ui/replays/{name}", show_replay, is_live=True),
         Page("POST", "/ui/replays/{name}/stop", stop),

@@ -12,6 +12,8 @@ from zlib import crc32
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.message.xml.element_text import is_attribute
+
 MAX_NAMES: Final = 300
 """A partner with so many names uses them as data, so a new one is no evidence."""
 _PAGE_TYPES: Final = ("text/html", "application/xhtml+xml")
@@ -77,6 +79,17 @@ class ListPlace(Struct, frozen=True):
             for name, value in islice(owner.items(), MAX_NAMES + 1)
             if name != self.path[depth]
         }
+
+    def has_only_other_items(self) -> bool:
+        """Whether the element that should have the list has only one repeated child with fields, under another name."""
+        if self.value or not self.path or len(self.owners) < len(self.path):
+            return False
+        children = [
+            value for name, value in self.owners[-1].items() if name != self.path[-1] and not is_attribute(name)
+        ]
+        if len(children) != 1 or not isinstance(children[0], list):
+            return False
+        return len(children[0]) > 1 and all(isinstance(item, dict) for item in children[0])
 
     def is_plainly_empty(self) -> bool:
         """Whether the document has an empty list, an empty element for it, or no content at all."""

@@ -307,16 +307,16 @@ async def test_a_further_release_of_an_outdated_saga_makes_no_call_until_an_edit
         assert job.prices() == {"A": 2, "B": 1, "C": 1}
 
 
-async def test_a_replay_and_a_waiver_warn_of_a_target_behind_a_response():
+async def test_a_replay_warns_of_a_target_behind_a_response():
     way = Way(to='{ target = "shop", response = "route:next" }', source="route = true")
     async with open_job(config_text(way), shop=[PRICE] * 3) as job:
         await job.send_both_days()
         control = create_control_bus(job.harness.bus)
-        request = {"kind": "held", "all": True, "name": "a", "rule": "any", "reason": "test"}
-        [warning] = (await waive_rule(control, request))["warnings"]
+        request = {"kind": "held", "all": True, "name": "a", "reason": "test"}
+        assert "warnings" not in await waive_rule(control, {**request, "rule": "holds nothing"})
+        [warning] = (await preview_replay(control, request))["unguarded"]
         assert "may overwrite a newer value at erp" in warning
-        for handler in (preview_replay, start_replay):
-            assert (await handler(control, request))["unguarded"] == [warning]
+        assert (await start_replay(control, request))["unguarded"] == [warning]
 
 
 async def test_a_released_undo_overwrites_no_newer_value():

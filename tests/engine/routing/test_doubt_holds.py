@@ -300,7 +300,7 @@ class Guessing:
         ]
 
     async def deliver(self, delivery):
-        note_guess("it is odd", "make it even", is_notice=True, doubt="acme.odd")
+        note_guess("it is odd", "make it even", is_notice=True, doubt="acme.odd", reading="It stays odd.")
 
 
 async def test_the_guess_of_a_target_parks_its_delivery(tmp_path):

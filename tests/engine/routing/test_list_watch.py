@@ -55,3 +55,11 @@ async def test_new_names_in_place_of_the_list_are_found_after_a_restart(tmp_path
 async def test_default_says_that_a_list_is_optional(tmp_path):
     text = CONFIG.replace("STEPS", EACH).replace("body.L.O", "default(body.L.O, [])")
     assert await run(tmp_path, text, *JSON) == (0, 0)
+
+
+@pytest.mark.parametrize("read", ['"xml"', '"xml", arrays = ["L.O"]'])
+async def test_a_first_xml_document_with_only_other_items_is_held(tmp_path, read):
+    text = CONFIG.replace("STEPS", SPLIT.replace('"json"', read))
+    item = "<P><n>1</n></P>"
+    empty = ("<L/>", f"<L>{item}</L>", f"<L><No>7</No>{item * 2}</L>", "<L><Note>a</Note><Note>b</Note></L>")
+    assert await run(tmp_path, text, f'<L day="1">{item * 2}</L>', *empty[1:], empty[0]) == (0, 1)

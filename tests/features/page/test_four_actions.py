@@ -178,7 +178,8 @@ async def test_a_message_that_its_cases_park_cannot_be_sent_anyway(tmp_path: Pat
 async def test_a_file_with_too_many_bad_rows_is_sent_anyway(tmp_path: Path) -> None:
     async with open_page_bus(tmp_path, CONFIG.replace('split = "rows"', 'split = "rows", max_bad = 0'), FILES) as bus:
         file = await send(bus, "rows", "sku,n\nA,5\nB,x\n")
-        assert 'name="rule" value="max_bad"' in await bus.text("/ui/held")
+        assert "rule=max_bad" in await bus.text("/ui/held")
+        assert "1 to erp" in await bus.text("/ui/held/held/send-anyway?rule=max_bad")
         await bus.client.post("/ui/held/held/send-anyway", data={"ids": file, "rule": "max_bad", "reason": "urgent"})
         await bus.harness.settled()
         assert len(bus.harness.targets["erp"].bodies) == 1

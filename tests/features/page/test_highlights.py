@@ -34,7 +34,7 @@ CASES = {
     "no field": Case("invalid", "correct", "number", [{}], correction={"n": "10"}),
     "no JSON": Case("invalid", "correct", "plain", ["{x"], correction={}),
     "contract": Case("broken-rule", "correct", "contract", [{"n": 0}], correction={"n": 1}),
-    "no postcode": Case("failed", "correct", "zip", [{}], correction={"zip": "50667"}),
+    "no postcode": Case("doubted", "", "zip", [{}]),
     "no field for a case": Case("parked-by-case", "correct", "cases", [{}], correction={"kind": "a"}),
     "422": Case("rejected", "correct", "shop", [{"status": 422}], correction={"is_right": True}),
     "own value after a response": Case(

@@ -45,12 +45,17 @@ class ListWatch:
 
     def check_empty(self, tree: Any, path: Keys, rules: TreeRules, *, is_record: bool) -> None:
         """Reports a probably wrong result if a document has no items at `path`, and the route's earlier documents make
-        that unexpected. HL7 and EDI are not checked, since most of their segments are optional.
+        that unexpected. Without earlier ones, only the split of XML is checked, for items with another name. HL7 and
+        EDI are not checked, since most of their segments are optional.
         """
         partner = self.partner(path)
-        if rules.numbered or not partner.has_list:
+        if rules.numbered:
             return
         location = find_list(tree, path)
+        if not partner.has_list:
+            if rules.xml and not is_record and location.has_only_other_items():
+                partner.note_empty("it lacks the list, and has only items with another name", field_path(path))
+            return
         if rules.xml and location.value == []:  # `arrays` has made it
             location = replace(location, value=None)
         read_names = self._names_beside(path) if is_record and location.value is None else ()
