@@ -4,7 +4,7 @@
 
 import shlex
 from collections.abc import Iterable, Sequence
-from typing import Literal, TypedDict
+from typing import Literal, NotRequired, TypedDict
 
 from msgspec import to_builtins
 from msgspec.structs import replace
@@ -48,12 +48,6 @@ class AcknowledgeRequest(Action, total=False):
     table: str
 
 
-class Acknowledged(WithNext):
-    """The number of messages whose differences are no problem any more."""
-
-    messages: int
-
-
 class WriteRequest(Action, total=False):
     """A request to write a promoted configuration to disk, if the one with the hash `running` still runs."""
 
@@ -70,8 +64,8 @@ class NoCanaryStatus(WithNext, TrialOutcomes):
     """The status of a bus without a canary trial. `file` and `share` are set if the configuration names a canary."""
 
     state: Literal["none"]
-    file: str
-    share: str
+    file: NotRequired[str]
+    share: NotRequired[str]
 
 
 class SentMessages(TypedDict):
@@ -113,6 +107,12 @@ class CanaryState(WithNext):
     disk: str
 
 
+class Acknowledged(CanaryState):
+    """The number of messages whose differences are no problem any more."""
+
+    messages: int
+
+
 def prefer_trials(responses: Sequence[MemberResponse]) -> Sequence[MemberResponse]:
     """Keeps only the outcomes of workers and nodes that have no canary trial, unless none of them has one."""
     idle = [item for item in responses if item.status == 200 and item.answer["state"] == "none"]
@@ -136,13 +136,9 @@ async def canary_status(control: ControlBus, request: Withholding) -> CanaryStat
     trial = bus.parts[CanarySlot].trial
     if trial is None:
         spec = bus.config.bus.canary
-        return {
-            **outcomes,
-            "state": "none",
-            "file": "" if spec is None else spec.config,
-            "share": "" if spec is None else str(spec.share),
-            "next": advise_repair(outcomes, {"state": "none"}) or "esb plan",
-        }
+        command = advise_repair(outcomes, {"state": "none"}) or "esb plan"
+        idle: NoCanaryStatus = {**outcomes, "state": "none", "next": command}
+        return idle if spec is None else {**idle, "file": spec.config, "share": str(spec.share)}
     sent = await control.query(queries.count_sent, trial.row, trial.config.hash)
     impact = trial.evidence.impact
     compared = impact.same + impact.changed
@@ -269,7 +265,7 @@ async def acknowledge_canary(control: ControlBus, request: AcknowledgeRequest) -
     trial = control.require_bus().parts[CanarySlot].trial
     if trial is not None and trial.alarm and (count or trial.config.hash.startswith(tuple(hashes) or "")):
         await trial.end_alarm(action)
-    return {"messages": count, "next": "esb status"}
+    return {**_state_response("acknowledged", ",".join(hashes)), "messages": count}
 
 
 def _state_response(state: str, config_hash: str) -> CanaryState:
