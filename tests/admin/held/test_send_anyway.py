@@ -19,6 +19,7 @@ from esb.config.contracts.waivers import with_waivers
 from esb.engine.store.outbox.rows import pack
 from esb.features.replay.again.handlers import preview_again
 from esb.features.replay.handlers import preview_replay
+from esb.features.replay.send_again import send_message_again
 from esb.message.doubt_names import DOUBTS, with_doubt_name
 from esb.message.doubt_readings import READINGS, find_reading
 from esb.testing.harness import Harness, open_harness
@@ -170,7 +171,10 @@ async def test_a_waiver_survives_process_again(example: Example, body: object) -
 
 
 class Doubting:
-    """A plugin whose target has three doubts about each delivery. The last one has no reading."""
+    """A plugin whose target has these doubts about each delivery, each as its name and its reading."""
+
+    def __init__(self, *doubts: tuple[str, str]) -> None:
+        self._doubts = doubts
 
     @hook
     def esb_targets(self) -> list[Component[Any]]:
@@ -188,12 +192,13 @@ class Doubting:
         ]
 
     async def deliver(self, delivery: object) -> None:
-        for name, reading in (("acme.unit", "It is kg."), ("acme.day", "It is today."), ("acme.odd", "")):
+        for name, reading in self._doubts:
             note_guess("it is unclear", "say it", is_notice=True, doubt=name, reading=reading)
 
 
 async def test_a_delivery_is_waived_for_one_doubt_and_only_for_one_with_a_reading() -> None:
-    async with hold(Example([], "", target='doubting = "x"'), {}, plugins=[Doubting()], real=["out"]) as harness:
+    plugin = Doubting(("acme.unit", "It is kg."), ("acme.day", "It is today."), ("acme.odd", ""))
+    async with hold(Example([], "", target='doubting = "x"'), {}, plugins=[plugin], real=["out"]) as harness:
         for reading in ("It is kg.", "It is today."):
             [item] = await read_held(harness)
             assert item["reading"] == reading
@@ -202,3 +207,13 @@ async def test_a_delivery_is_waived_for_one_doubt_and_only_for_one_with_a_readin
         await release_held(create_control_bus(harness.bus), {"kind": "held", "all": True})
         [item] = await read_held(harness)
         assert (item["doubt"], list_actions(item["hold"])) == ("acme.odd", ("try-again", "correct", "discard"))
+
+
+async def test_the_waiver_of_a_delivery_survives_its_repeat_with_new_content() -> None:
+    example = Example([JSON, MARK, WRITE], "", target='doubting = "x"')
+    async with hold(example, {}, plugins=[Doubting(("acme.unit", "It is kg."))], real=["out"]) as harness:
+        [item] = await read_held(harness)
+        await waive(harness, item["waivable"])
+        await harness.apply_config(example.config().replace('"1"', '"2"'))
+        repeat = await send_message_again(create_control_bus(harness.bus), {"id": item["id"], "through": "now"})
+        assert (repeat["trial"]["verdict"], repeat["arrived"], await read_held(harness)) == ("changes", 1, [])
