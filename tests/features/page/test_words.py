@@ -20,6 +20,7 @@ from esb.config.specs.routes import RouteSpec
 from esb.config.specs.targets import TargetSpec
 from esb.config.tools.describe import COMPUTED_FIELDS
 from esb.engine.store.records import DeliveryState, MessageState
+from esb.features.page.page_part import list_menu_entries
 from esb.features.page.states import show_state
 
 pytestmark = pytest.mark.slow
@@ -98,10 +99,10 @@ async def test_no_page_has_an_inner_word_or_names_an_order_by_its_id(bus: PageBu
     (tmp_path / "routes.toml").write_text(changed.replace("keys =", 'order_by = "none"\nkeys =', 1))
     held = [link for link in html.fromstring(await bus.text("/ui/held")).xpath("//tbody//@href") if "/item/" in link]
     paths = [
-        *("/", "/ui/map", "/ui/map?view=routes", "/ui/routes", "/ui/routes/orders", "/ui/targets", "/ui/audit"),
-        *("/ui/targets/erp", "/ui/targets/depot", "/ui/messages", "/ui/messages?state=dead", "/ui/config/plan"),
-        *("/ui/held", "/ui/held/dead", "/ui/held/held/replay", "/ui/replays", "/ui/replays/one", *held),
-        "/ui/process-again?route=orders",
+        *(entry.address for entry in list_menu_entries() if entry.address not in ("/ui/help", "/ui/system")),
+        *("/ui/map?view=routes", "/ui/routes/orders", "/ui/routes/stock", "/ui/targets/erp", "/ui/targets/depot"),
+        *("/ui/messages?state=dead", "/ui/held/dead", "/ui/held/held/replay", "/ui/replays/one", *held),
+        *("/ui/config/plan", "/ui/process-again?route=orders"),
         *(f"/ui/messages/{name}" for name in ids),
         *(f"/ui/timeline?q=order={number}" for number in range(1, 8)),
     ]
