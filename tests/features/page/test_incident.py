@@ -93,7 +93,8 @@ async def try_and_replay(tab: Page, erp: Peer) -> None:
     await tab.get_by_role("link", name="Try again").click()
     await expect(tab.locator(".trials")).to_contain_text('{"order":4711,"currency":"EUR"}')
     await expect(tab.locator(".notice").first).to_contain_text("erp accepts nothing now, paused: the old server is off")
-    await expect(tab.locator(".notice").last).to_contain_text("--send-changed")  # a 502 may have taken the orders
+    # A 502 may have taken the orders.
+    await expect(tab.locator(".notice").last).to_contain_text("and 2 more: the target may have")
     assert erp.seen == [], "a dry run sends nothing"
     dry_run = tab.url
     await tab.locator(".notice").get_by_role("link", name="erp").click()
