@@ -1,11 +1,10 @@
 """Words for the outcomes of a release or replay. Commands and pages share them."""
 
 from collections import Counter
-from collections.abc import Mapping
-from typing import Any
 
 lazy from esb.admin.held.outcome_counts import Counts, OutcomeCounts
 lazy from esb.admin.held.outcome_watch import Outcomes
+lazy from esb.admin.repair.preview_counts import PreviewCounts
 
 
 def describe_counts(counts: Counts) -> str:
@@ -33,7 +32,7 @@ def describe_halts(outcomes: Outcomes) -> list[str]:
     return [f"{halt['name']} accepts nothing now, {halt['why']}" for halt in outcomes["halts"]]
 
 
-def describe_waived(preview: Mapping[str, Any]) -> str:
+def describe_waived(preview: PreviewCounts) -> str:
     """Sums up the preview of a waiver, as in "3 to erp, 1 dropped, 1 held again"."""
     by_target = Counter[str]()
     for effect in preview["effects"]:

@@ -21,17 +21,7 @@ IDLE_AFTER_S: Final = 300.0
 PauseScope = Literal["connection", "target", "route"]
 
 
-class PartnerFacts(TypedDict):
-    """Where the system of a connection or a row is, and how it is paused."""
-
-    address: str
-    table: str
-    """The table that has its row, or ""."""
-    pause_scopes: list[PauseScope]
-    """The parts with its name whose pauses together stop all calls to the system."""
-
-
-class ConnectionStatus(PartnerFacts):
+class ConnectionStatus(TypedDict):
     """The state of one `[connection.NAME]`.
 
     `parts` are the components that use it: `target.erp`, `lookup.prices`, or a source such as `route.orders`.
@@ -40,6 +30,11 @@ class ConnectionStatus(PartnerFacts):
     name: Identity[str]
     kind: str
     about: str
+    address: str
+    table: str
+    """The table that has its row, or ""."""
+    pause_scopes: list[PauseScope]
+    """The parts with its name whose pauses together stop all calls to the system."""
     parts: list[PartName]
     off_parts: NotRequired[list[PartName]]
     """The routes and targets that would use it, but are off."""
@@ -184,7 +179,9 @@ def _describe_connections(config: Config) -> list[ConnectionStatus]:
             "routes": [route for route, places in used.items() if any(use[:2] in places for use in spec.uses)],
             "notifies": any(use[0] == "notify" for use in spec.uses),
             "is_row": name in config.rows,
-            **_describe_partner(config, name),
+            "address": find_address(config, name),
+            "table": _table_of(config, name),
+            "pause_scopes": _list_pause_scopes(config, name),
         }
         for name, spec in config.connections.items()
     ]
@@ -197,7 +194,9 @@ def _describe_connections(config: Config) -> list[ConnectionStatus]:
             "routes": [route for route, places in used.items() if {("route", name), ("target", name)} & places],
             "is_row": True,
             "is_only_row": True,
-            **_describe_partner(config, name),
+            "address": find_address(config, name),
+            "table": _table_of(config, name),
+            "pause_scopes": _list_pause_scopes(config, name),
         }
         for name, row in config.rows.items()
         if name not in config.connections
@@ -205,15 +204,16 @@ def _describe_connections(config: Config) -> list[ConnectionStatus]:
     return connections + rows
 
 
-def _describe_partner(config: Config, name: str) -> PartnerFacts:
+def _table_of(config: Config, name: str) -> str:
+    row = config.rows.get(name)
+    return "" if row is None else str(config.raw_values["lookup"][row.lookup]["csv"])
+
+
+def _list_pause_scopes(config: Config, name: str) -> list[PauseScope]:
     row = config.rows.get(name)
     connection = config.connections.get(name)
     scopes: list[PauseScope] = [] if connection is None else ["connection"]
     if row is not None:
         covered = set() if connection is None else {use[0] for use in connection.uses if use[1] == name}
         scopes += [kind for kind in list_calling_parts(config, name) if kind not in covered]
-    return {
-        "address": find_address(config, name),
-        "table": "" if row is None else config.raw_values["lookup"][row.lookup]["csv"],
-        "pause_scopes": scopes or ["route"],
-    }
+    return scopes or ["route"]

@@ -166,10 +166,17 @@ def edit_held(
             response = edit(selection["names"][0], stream.read(), other=False)
     else:
         raise click.UsageError("several items need a folder with one file per ID")
-    items = read_dead_letters(file, kind, selection, whole=False) if response["edited"] else ()
-    found = [{"address": item["address"], "effects": item.get("effects", [])} for item in items if item["edited"]]
-    destination: Destination = merge_values(found, Destination) or {"address": [], "effects": []}
+    destination = _find_destination(read_dead_letters(file, kind, selection, whole=False) if response["edited"] else ())
     print_with_next({**response, **destination}, as_json, _print_edited)
+
+
+def _find_destination(items: Iterable[HeldDetails]) -> Destination:
+    """Returns where a release would send the edited items."""
+    found = [{"address": item["address"], "effects": item.get("effects", [])} for item in items if item["edited"]]
+    if not found:
+        return {"address": [], "effects": []}
+    merged: Destination = merge_values(found, Destination)
+    return merged
 
 
 def _edit_all(items: Iterable[HeldDetails], folder: Path, edit: Callable[[str, bytes], Edited]) -> EditedFolder:

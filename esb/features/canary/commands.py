@@ -7,6 +7,7 @@ import click
 
 from esb.admin.changes.impact_words import describe_left_out
 from esb.admin.endpoints.declarations import Handler
+from esb.admin.request_types import Action
 from esb.cli.client import call_api
 from esb.cli.message_names import print_impact
 from esb.cli.options import config_option, json_option
@@ -14,6 +15,7 @@ from esb.cli.output import print_next, print_response, print_with_next
 from esb.cli.terminal import print_line, print_lines
 from esb.errors import counted
 from esb.features.canary.endpoints import (
+    AcknowledgeRequest,
     CanaryState,
     CanaryStatus,
     NoCanaryStatus,
@@ -125,11 +127,11 @@ canary.add_command(
 def undo(file: Path | None, as_json: bool, why: str | None, acknowledge: bool) -> None:
     """End the trial at once: the running configuration handles all messages again."""
     if acknowledge:
-        response = call_api(file, acknowledge_canary, {"reason": why}, local=False)
+        response = call_api(file, acknowledge_canary, AcknowledgeRequest(reason=why or ""), local=False)
         text = f"{counted(response['messages'], 'message')} acknowledged; nothing was sent"
         print_with_next(response, as_json, lambda _: print_line(text))
     else:
-        _print_decision(call_api(file, undo_canary, {"reason": why}, local=False), as_json)
+        _print_decision(call_api(file, undo_canary, Action(reason=why or ""), local=False), as_json)
 
 
 _promote = _decision_command(

@@ -4,7 +4,7 @@
 
 import shlex
 from collections.abc import Iterable, Sequence
-from typing import Literal, NotRequired, TypedDict
+from typing import Literal, TypedDict
 
 from msgspec import to_builtins
 from msgspec.structs import replace
@@ -61,11 +61,11 @@ class WrittenFiles(WithNext):
 
 
 class NoCanaryStatus(WithNext, TrialOutcomes):
-    """The status of a bus without a canary trial. `file` and `share` are set if the configuration names a canary."""
+    """The status of a bus without a canary trial. `file` and `share` are empty if the configuration names none."""
 
     state: Literal["none"]
-    file: NotRequired[str]
-    share: NotRequired[str]
+    file: str
+    share: str
 
 
 class SentMessages(TypedDict):
@@ -137,8 +137,14 @@ async def canary_status(control: ControlBus, request: Withholding) -> CanaryStat
     if trial is None:
         spec = bus.config.bus.canary
         command = advise_repair(outcomes, {"state": "none"}) or "esb plan"
-        idle: NoCanaryStatus = {**outcomes, "state": "none", "next": command}
-        return idle if spec is None else {**idle, "file": spec.config, "share": str(spec.share)}
+        idle: NoCanaryStatus = {
+            **outcomes,
+            "state": "none",
+            "next": command,
+            "file": "" if spec is None else spec.config,
+            "share": "" if spec is None else str(spec.share),
+        }
+        return idle
     sent = await control.query(queries.count_sent, trial.row, trial.config.hash)
     impact = trial.evidence.impact
     compared = impact.same + impact.changed

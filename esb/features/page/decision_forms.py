@@ -15,7 +15,7 @@ from esb.admin.request_parsing import BadRequest
 from esb.admin.request_types import ReplayEventsRequest, ResetSourceRequest, SeekSourceRequest, TargetAction
 from esb.features.cluster.endpoints import ForgetNodeRequest, forget_node, list_nodes, reclaim_deliveries
 from esb.features.cluster.losses import list_consequences
-from esb.features.counters.endpoints import set_counter
+from esb.features.counters.endpoints import SetCounterRequest, set_counter
 from esb.features.page.formats import format_count, format_moment
 from esb.features.page.page_request import ActionNotice, PageRequest
 from esb.features.page.parts import done, part_url
@@ -94,9 +94,8 @@ async def _set_counter(page_request: PageRequest, answers: Answers) -> web.Respo
         number = int(answers.get("value", ""))
     except ValueError:
         raise BadRequest("the next number must be an integer") from None
-    response = await page_request.post(
-        set_counter, {"name": answers["name"], "number": number, "reason": answers["reason"]}
-    )
+    request = SetCounterRequest(name=answers["name"], number=number, reason=answers["reason"])
+    response = await page_request.post(set_counter, request)
     return page_request.redirect("/", done(response, f"The next number of {answers['name']} is {number}.", ""))
 
 

@@ -30,9 +30,9 @@ from esb.admin.held.running_release import keeps_newer
 from esb.admin.held.seen_items import MAX_ROWS, count_later
 from esb.admin.held.unguarded_ways import warn_of_ways
 from esb.admin.messages.step_view import OutputJson, with_request
-from esb.admin.repair.effect_words import EffectJson
 from esb.admin.repair.effects import count_effects
 from esb.admin.repair.kinds import UNPAIRED, Cause
+from esb.admin.repair.preview_counts import PreviewCounts
 from esb.admin.request_parsing import (
     ONLY_ROUTES,
     SELECTION_OPTIONS,
@@ -47,7 +47,7 @@ from esb.admin.request_parsing import (
     show_selection,
 )
 from esb.admin.request_types import Named, NoParameters, Withholding
-from esb.admin.serializers import WithLater, WithNext, WithSeen, format_time
+from esb.admin.serializers import WithLater, WithNext, format_time
 from esb.admin.store.dead_letter_queries import read_troubles
 from esb.admin.store.held_marks import keep_seen, read_seen
 from esb.admin.store.replay import Selected
@@ -94,34 +94,22 @@ class TrialDetails(TrialJson):
     outputs: "list[OutputJson]"
 
 
-class ReplayPreview(WithNext, WithSeen):
+class ReplayPreview(PreviewCounts):
     """The dry run of a replay of held items.
 
     `unpaired` counts the items that equal no corrected row or document, and stay held for that. `unsure` counts the
     items on which `pair_by` decides. An operator's replay resumes the `resumable` targets among the `halts`.
-    `dropped` counts the ready items that no target would get, and `left` the items that `waive` does not hold.
     """
 
-    selected: int
     not_kept: int
     last: Latest[str | None]
-    tried: int
-    ready: int
-    lacking_reply: int
-    dropped: int
-    left: int
     replaces_edits: int
     unpaired: int
     unsure: int
-    repeats: list[str]
-    unguarded: list[str]
-    warnings: list[str]
     counts: dict[str, int]
-    effects: list[EffectJson]
     deliveries: OldestFirst[TrialDetails]
     halts: list[TargetHalt]
     resumable: list[TargetName]
-    configuration: str
 
 
 class _Risks(TypedDict, total=False):

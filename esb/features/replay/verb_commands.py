@@ -68,7 +68,8 @@ def send_again(
     if options.overwrite:
         request["keep_newer"] = False
     if os.isatty(0) and not options.diff:
-        preview = call_api(config, send_message_again, {**request, "dry": True}, local=False)
+        trial: SendAgainRequest = {**request, "dry": True}
+        preview = call_api(config, send_message_again, trial, local=False)
         confirm_doubles(preview["effects"])
         request["configuration"] = preview["configuration"]
     response = call_api(config, send_message_again, request, local=False)
