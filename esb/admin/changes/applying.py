@@ -28,7 +28,7 @@ from esb.admin.changes.superseded_files import select_superseding
 from esb.admin.changes.target_probe import LookupProbe, probe_new_targets
 from esb.admin.changes.trial_components import require_listed_hosts
 from esb.admin.changes.unapplied_files import log_leftovers, log_start_changes
-from esb.admin.changes.undone_promotion import describe_undone_promotion
+from esb.admin.changes.undone_promotion import describe_undone_at_start, describe_undone_promotion
 from esb.admin.store import config_history
 from esb.admin.store.config_history import actual_plan, requested_plan
 from esb.config.file_paths import plugins_folder
@@ -461,6 +461,8 @@ async def begin(bus: Bus) -> None:
         await save_change(bus, *intent, bus.outbound.moved_targets)
         set_approval_warning(bus, *intent)
     else:
+        if undone := await bus.store.query(describe_undone_at_start, made, bus.config):
+            bus.parts[ChangeState].undone_promotion = {bus.config.hash: f"the files on disk had changed, and {undone}"}
         await save_change(
             bus,
             PlannedChange(last.after, bus.config.hash),

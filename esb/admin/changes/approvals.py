@@ -66,6 +66,8 @@ class ChangeState(Struct):
     """The plan of the last reload whose dry run found no risk."""
     untested_logins: dict[str, list[str]] = {}
     """The warnings of the last probe of a new configuration, by its hash. The probe may be in an earlier request."""
+    undone_promotion: dict[str, str] = {}
+    """The warning that the start has undone the promotion of a canary, by the hash of the started configuration."""
     trials: Trials = Trials()
     files_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     """Held to read the files, and to write and apply one. Files that were read earlier would undo that change."""

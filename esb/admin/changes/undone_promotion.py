@@ -7,6 +7,7 @@ from typing import Final
 
 import msgspec
 
+from esb.admin.changes.superseded_files import select_superseding
 from esb.config.locations import StoredConfig, read_companion_files
 from esb.config.model import Config
 from esb.config.toml import syntax
@@ -28,12 +29,26 @@ def describe_undone_promotion(
     promotion = next((item for item in history if item.what == "promote"), None)
     if promotion is None:
         return []
+    return _describe(db, promotion, _values_of(running), wanted, is_rollback=is_rollback)
+
+
+def describe_undone_at_start(db: sqlite3.Connection, history: Sequence[RecordedChange], started: Config) -> str:
+    """Returns a warning if a start with other files takes back a promotion that was not written to them, or ""."""
+    promotion = next((item for item in select_superseding(history) if item.what == "promote"), None)
+    present = None if promotion is None else _read_values(db, history[0].plan.after)
+    if promotion is None or present is None:
+        return ""
+    return "".join(_describe(db, promotion, present, started, is_rollback=False))
+
+
+def _describe(
+    db: sqlite3.Connection, promotion: RecordedChange, present: Values, wanted: Config, *, is_rollback: bool
+) -> list[str]:
     earlier = _read_values(db, promotion.plan.before)
     promoted = _read_values(db, promotion.plan.after)
     if earlier is None or promoted is None:
         return []
-    present = _list_values(running.file_texts, read_companion_files(running))
-    future = _list_values(wanted.file_texts, read_companion_files(wanted))
+    future = _values_of(wanted)
     places = [
         place
         for place in {*earlier, *promoted}
@@ -43,6 +58,10 @@ def describe_undone_promotion(
     ]
     parts = sorted({" ".join(map(str, place[:2])) for place in places})
     return [f"this undoes the promotion of the canary, in {join_first(parts, MAX_NAMED_PARTS)}"] if parts else []
+
+
+def _values_of(config: Config) -> Values:
+    return _list_values(config.file_texts, read_companion_files(config))
 
 
 def _read_values(db: sqlite3.Connection, config_hash: str) -> Values | None:

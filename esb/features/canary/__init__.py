@@ -17,7 +17,7 @@ lazy from esb.engine.reload import ChangeSteps, PreparedChange
 lazy from esb.engine.slots import Setup
 lazy from esb.features.canary import endpoints
 lazy from esb.features.canary.control import CanaryTrials, change_steps, start_configured
-lazy from esb.features.canary.differences import Tallies, count_periods
+lazy from esb.features.canary.differences import Tallies, continue_counting
 lazy from esb.features.canary.pages import PAGE_PART
 lazy from esb.features.canary.promotion import promote_automatically
 lazy from esb.features.canary.slot import CanarySlot
@@ -37,7 +37,7 @@ def esb_open(bus: Bus) -> None:
     bus.parts[ChangeState].trials = CanaryTrials(bus)
     bus.maintenance.add("canary results", bus.parts[CanarySlot].update)
     bus.parts.add(Tallies())
-    bus.maintenance.add("differences of ended canaries", lambda: count_periods(create_control_bus(bus)))
+    bus.maintenance.add("differences of ended canaries", lambda: continue_counting(create_control_bus(bus)))
     if not bus.is_test:
         bus.on_start.append(partial(start_configured, bus))
         if bus.cluster.workers.own_folder is None:  # the supervisor promotes in all workers or in none

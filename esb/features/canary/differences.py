@@ -31,7 +31,7 @@ lazy from esb.admin.repair.families import select_heads
 lazy from esb.features.replay.again.search import Search
 
 BACKGROUND_S: Final = 0.2
-"""The time for counting in one round of the maintenance, or in one status. The next one continues."""
+"""The time for counting in one round of the maintenance. The next one continues."""
 REQUEST_S: Final = 5.0
 """The time for counting when a person asks for the canary."""
 LATE_MESSAGES_S: Final = 60.0
@@ -68,7 +68,7 @@ class CountedPeriod(Struct, frozen=True):
 
     period: TrialPeriod
     findings: Findings
-    is_complete: bool = True
+    is_complete: bool
 
 
 async def count_periods(control: ControlBus, *, with_running: bool = False) -> list[CountedPeriod]:
@@ -78,9 +78,7 @@ async def count_periods(control: ControlBus, *, with_running: bool = False) -> l
     """
     if not await control.query(periods.read_periods):
         return []
-    if control.bus is None:
-        return await read_saved(control)
-    bus = control.bus
+    bus = control.require_bus()
     deadline = monotonic() + (REQUEST_S if with_running else BACKGROUND_S)
     counted = []
     async with bus.parts[Tallies].lock:
@@ -93,6 +91,12 @@ async def count_periods(control: ControlBus, *, with_running: bool = False) -> l
                     await _save(bus, period, tally)
                 counted.append(CountedPeriod(period, tally.findings, tally.is_complete))
     return counted
+
+
+async def continue_counting(control: ControlBus) -> None:
+    """Counts the owed periods for a short time, unless a request does so now."""
+    if not control.require_bus().parts[Tallies].lock.locked():
+        await count_periods(control)
 
 
 async def settle_promoted(bus: Bus) -> None:
@@ -120,13 +124,15 @@ async def _mark_owed(bus: Bus, known: Sequence[TrialPeriod]) -> list[TrialPeriod
     return marked
 
 
-async def read_saved(control: ControlBus) -> list[CountedPeriod]:
-    """The owed periods, as they were last counted."""
-    return [
-        CountedPeriod(period, await control.query(periods.read_findings, period))
-        for period in await control.query(periods.read_periods)
-        if period.is_owed
-    ]
+async def read_owed(control: ControlBus) -> list[Findings]:
+    """The findings of the owed periods, as far as they are counted. It compares no message, and waits for no count."""
+    tallies = {} if control.bus is None else control.bus.parts[Tallies].by_name
+    found = []
+    for period in await control.query(periods.read_periods):
+        if period.is_owed:
+            tally = tallies.get(period.name)
+            found.append(await control.query(periods.read_findings, period) if tally is None else tally.findings)
+    return found
 
 
 def _find_last_row(period: TrialPeriod, known: Sequence[TrialPeriod]) -> int:

@@ -4,6 +4,7 @@
 
 import shlex
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from typing import Literal, TypedDict
 
 from msgspec import to_builtins
@@ -18,9 +19,10 @@ from esb.admin.endpoints.declarations import NO_PREVIEW, get, post
 from esb.admin.request_parsing import BadRequest, parse_action
 from esb.admin.request_types import Action, ChangeRequest, SwitchRequest, Withholding
 from esb.admin.serializers import WithNext, format_time
+from esb.errors import EsbError
 from esb.features.canary import queries
 from esb.features.canary.control import start
-from esb.features.canary.differences import CountedPeriod, acknowledge, count_periods
+from esb.features.canary.differences import CountedPeriod, acknowledge, continue_counting, count_periods
 from esb.features.canary.evidence import State
 from esb.features.canary.periods import count_messages
 from esb.features.canary.promotion import is_promotion_unwritten, promote, promote_proven, running_trial
@@ -227,6 +229,8 @@ async def undo_canary(control: ControlBus, request: Action) -> CanaryState:
     """Ends the test: the running configuration processes all new messages, on every node."""
     trial = running_trial(control.require_bus())
     await trial.undo(parse_action(request, "canary undo"))
+    with suppress(EsbError):  # the maintenance counts too, and reports the error
+        await continue_counting(control)
     return _state_response(trial.state, trial.config.hash)
 
 
@@ -268,9 +272,15 @@ async def acknowledge_canary(control: ControlBus, request: AcknowledgeRequest) -
     hashes = [name for name in request.get("table", "").split(",") if name]
     action = parse_action(request, "canary acknowledge")
     count = await acknowledge(control, hashes, action)
-    trial = control.require_bus().parts[CanarySlot].trial
-    if trial is not None and trial.alarm and (count or trial.config.hash.startswith(tuple(hashes) or "")):
+    bus = control.require_bus()
+    seen = tuple(hashes) or ""
+    trial = bus.parts[CanarySlot].trial
+    if trial is not None and trial.alarm and (count or trial.config.hash.startswith(seen)):
         await trial.end_alarm(action)
+    undone = bus.parts[ChangeState].undone_promotion
+    if bus.config.hash in undone and bus.config.hash.startswith(seen):
+        await control.record_action(action, f"configuration {bus.config.hash}")
+        undone.clear()
     return {**_state_response("acknowledged", ",".join(hashes)), "messages": count}
 
 

@@ -14,7 +14,7 @@ from esb.admin.request_types import Action, ApproveRequest, Named, SwitchRequest
 from esb.admin.serializers import NodeList
 from esb.features.canary import endpoints
 from esb.features.canary.endpoints import AcknowledgeRequest, PromoteRequest, WriteRequest
-from esb.features.canary.report import PAGE, describe_differences, select_owed
+from esb.features.canary.report import PAGE, UNDONE_PROMOTION, describe_differences, select_owed
 from esb.features.page.configuration import describe_refusal
 from esb.features.page.overview import read_problems_of
 from esb.features.page.page_part import Page, PagePart
@@ -60,6 +60,7 @@ async def show_canary(page_request: PageRequest) -> web.Response:
         config=config,
         nodes=nodes["nodes"],
         problems=[item for item in problems if item.component == "canary"],
+        undone=[item for item in problems if item.component == UNDONE_PROMOTION],
         owed=describe_differences(trial["owed"]),
         left_out=[] if trial["state"] == "none" else list(describe_left_out(trial["impact"])),
         max_groups=MAX_SHOWN,

@@ -8,6 +8,8 @@ from esb.errors import counted
 from esb.remedies import Action
 
 PAGE: Final = "/ui/canary"
+UNDONE_PROMOTION: Final = "canary.promotion"
+"""The component of the problem that a start has undone a promotion."""
 SHOW_CANARY: Final = Action("Open the canary", "canary status", PAGE, "GET /canary")
 
 _PREDICATES: Final = frozendict(

@@ -1,13 +1,13 @@
 """The share of the canary in the status of a bus: its figures, its alarm, and what ended trials owe to a target."""
 
+from esb.admin.changes.approvals import ChangeState
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.bus_status import CanaryFigures
 from esb.admin.serializers import ProblemJson
 from esb.engine.bus import Bus
-from esb.errors import EsbError
-from esb.features.canary.differences import count_periods, read_saved
+from esb.features.canary.differences import read_owed
 from esb.features.canary.periods import count_messages
-from esb.features.canary.report import SHOW_CANARY, describe_predicate
+from esb.features.canary.report import SHOW_CANARY, UNDONE_PROMOTION, describe_predicate
 from esb.features.canary.slot import CanarySlot
 from esb.features.canary.trial import CanaryTrial
 
@@ -41,22 +41,23 @@ def _describe_running(trial: CanaryTrial) -> str:
 
 
 def list_alarms(bus: Bus) -> list[ProblemJson]:
-    """The alarm of a trial that has exceeded a limit."""
+    """The alarms of a trial that has exceeded a limit, and of a start that has undone a promotion."""
     trial = bus.parts[CanarySlot].trial
-    if trial is None or not trial.alarm:
-        return []
-    title = "A new configuration has failed its trial"
-    remedies = [SHOW_CANARY.of()]
-    return [{"component": "canary", "state": "degraded", "title": title, "reason": trial.alarm, "remedies": remedies}]
+    undone = bus.parts[ChangeState].undone_promotion.get(bus.config.hash, "")
+    alarms = [
+        ("canary", "A new configuration has failed its trial", "" if trial is None else trial.alarm),
+        (UNDONE_PROMOTION, "A start has undone the promotion of a canary", undone),
+    ]
+    return [
+        {"component": name, "state": "degraded", "title": title, "reason": reason, "remedies": [SHOW_CANARY.of()]}
+        for name, title, reason in alarms
+        if reason
+    ]
 
 
 async def list_owed(control: ControlBus) -> list[ProblemJson]:
     """A problem for each difference that ended trials have left at a target."""
-    try:
-        periods = await count_periods(control)
-    except EsbError:  # the status is needed most when the store fails; the maintenance reports the error
-        periods = await read_saved(control)
-    counts = count_messages(item.findings for item in periods)
+    counts = count_messages(await read_owed(control))
     problems: list[ProblemJson] = []
     for (kind, target), count in sorted(counts.items()):
         predicate = describe_predicate(kind, control.names.shown("target", target))

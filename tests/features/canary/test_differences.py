@@ -14,10 +14,12 @@ from support.users import USERS, bearer
 
 from esb.admin.api.merge_responses import Replies, merge_responses
 from esb.admin.api.merge_rules import MemberResponse
-from esb.admin.changes.applying import begin, reload
+from esb.admin.changes import plan_process
+from esb.admin.changes.applying import begin, load_config, reload
 from esb.admin.changes.plan_main import PlanJob, make_plan
 from esb.admin.endpoints import find_endpoint
 from esb.admin.monitoring.incidents import find_problems
+from esb.engine.reload import switch_config
 from esb.errors import ConfigError
 from esb.features.canary.control import start_configured
 from esb.features.canary.differences import Tallies
@@ -79,6 +81,7 @@ async def post(page: PageBus, path: str, **fields: object) -> Any:
 
 
 async def list_owed(page: PageBus) -> list[str]:
+    await page.harness.bus.maintenance.run_once()
     return [item.title for item in find_problems(await get(page, "/status")) if item.component.startswith("canary.")]
 
 
@@ -235,3 +238,52 @@ async def test_no_plan_reload_or_rollback_undoes_a_promotion_unannounced(tmp_pat
             await reload(bus)
         refused = await page.client.post("/canary/write", json={})
         assert "somebody has edited routes.toml" in await refused.text()
+
+
+async def test_the_status_shows_an_undo_at_once_and_does_not_wait_for_the_counting(tmp_path: Path) -> None:
+    async with open_trial(tmp_path) as page:
+        await post(page, "/canary/undo")
+        async with page.harness.bus.parts[Tallies].lock, asyncio.timeout(5):
+            problems = find_problems(await get(page, "/status"))
+            await page.harness.bus.maintenance.run_once()
+        assert [item.title for item in problems] == ["3 messages did not reach erp"]
+
+
+async def test_an_acknowledged_alarm_does_not_return_with_an_apply(tmp_path: Path) -> None:
+    config = CONFIG.replace('"100%"', '"100%", undo_if = ["output differs > 2%"]')
+    async with open_trial(tmp_path, config=config) as page:
+        await post(page, "/canary/acknowledge", reason="seen")
+        await apply(page, config + "# another hash\n")
+        assert (await get(page, "/canary"))["state"] == "undone"
+        assert find_problems(await get(page, "/status")) == []
+
+
+async def test_a_start_that_undoes_a_promotion_is_a_problem_until_it_is_acknowledged(tmp_path: Path) -> None:
+    async with open_trial(tmp_path) as page:
+        bus = page.harness.bus
+        await post(page, "/canary/promote")
+        bus.config.file.write_text(PLAIN.replace("'one'", "'two'"))
+        await switch_config(bus, *await load_config(bus))
+        await begin(bus)
+        assert await list_owed(page) == ["A start has undone the promotion of a canary"]
+        text = await page.text("/ui/canary")
+        assert "route orders" in text
+        assert 'action="/ui/canary/acknowledge"' in text
+        await post(page, "/canary/acknowledge", table=bus.config.hash)
+        assert await list_owed(page) == []
+
+
+async def test_an_empty_hash_in_a_list_selects_no_message(tmp_path: Path) -> None:
+    async with open_trial(tmp_path) as page:
+        assert (await get(page, "/process-again?table=0123456789ab,"))["compared"] == 0
+
+
+async def test_the_plan_of_a_draft_says_that_it_undoes_a_promotion(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(plan_process, "_run_process", lambda job: asyncio.to_thread(make_plan, job))
+    async with open_trial(tmp_path) as page:
+        await post(page, "/canary/promote")
+        draft = await post(page, "/drafts/open")
+        await post(page, "/drafts/save", draft=draft["draft"], revision=draft["revision"], text=PLAIN)
+        assert UNDOES in await page.text(f"/drafts/plan?draft={draft['draft']}")
