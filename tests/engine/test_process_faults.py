@@ -151,8 +151,8 @@ async def test_a_file_is_in_one_place_whenever_its_move_is_cut_off(tmp_path: Pat
 DEATHS = [
     ("esb.engine.store.store:Store.accept", "before", 3),  # nothing is stored, and the resend is accepted once
     ("esb.engine.store.store:Store.accept", "after", 3),  # it is stored, and the resend is a known repeat
-    ("esb_plugins.adapters.http.target:HttpCaller.deliver", "before", 4),  # every target still gets it
-    ("esb_plugins.adapters.http.target:HttpCaller.deliver", "after", 4),  # it is repeated with the same id
+    ("esb_plugins.adapters.http.caller:HttpCaller.deliver", "before", 4),  # every target still gets it
+    ("esb_plugins.adapters.http.caller:HttpCaller.deliver", "after", 4),  # it is repeated with the same id
     ("esb.engine.store.store:Store.settle", "after", 2),  # a dead letter is neither lost nor doubled
 ]
 THREE = """

@@ -5,7 +5,7 @@ For the source `http` read `options.py`, `source.py` and then `serving/`. For th
 Read the target in this order:
 
 1. `target_options.py`: the options and their check.
-2. `target.py`: builds the request for a delivery. `TARGET` at its end declares it to the bus.
+2. `target.py`: opens the target, and declares it to the bus. `caller.py` builds the request for a delivery.
 3. `client.py`: sends the request on a pooled connection (`connection.py`), with `client_settings.py`.
 4. `outcome.py`: turns the response into a receipt or an error, with `rate_limits.py`.
 

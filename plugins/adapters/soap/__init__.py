@@ -30,9 +30,9 @@ async def probe(options: SoapTarget, context: Context) -> str:
 
 
 async def ping(options: SoapTarget, context: Context) -> tuple[bool, str]:
-    """Tests the login of HTTP. Many services answer a request without an envelope with a fault: status 500."""
+    """Tests the login of HTTP."""
     async with open_target(options, context) as target:
-        return await target.http.ping(unsupported=(500, 501))
+        return await target.http.ping()
 
 
 def exclusive_names(options: SoapSource) -> list[str]:

@@ -6,9 +6,9 @@ from functools import partial
 from typing import Final
 
 from esb_plugins.adapters.http.call_url import with_secrets
+from esb_plugins.adapters.http.caller import HttpCaller
 from esb_plugins.adapters.http.connection import Response
 from esb_plugins.adapters.http.redirects import with_redirects, without_repeat
-from esb_plugins.adapters.http.target import HttpCaller
 from esb_plugins.adapters.http.target import open_target as open_http_target
 from esb_plugins.adapters.soap.envelope import detach, is_envelope, local_name, write_envelope
 from esb_plugins.adapters.soap.fault_keys import check_keys

@@ -35,6 +35,9 @@ def test_each_adapter_that_logs_in_has_a_probe():
     ("options", "status", "verdict"),
     [
         (f'http = "POST URL", {TOKEN}', 404, "unproven"),
+        (f'http = "POST URL", {TOKEN}', 429, "unproven"),
+        (f'http = "POST URL", {TOKEN}', 500, "unproven"),
+        (f'http = "POST URL", {TOKEN}', 503, "fails"),
         ('http = "POST URL", headers = { Authorization = "{header.token}" }', 401, "unproven"),
         ('http = "POST URL/{message.id}?key=secret:token"', 401, "unproven"),
         ('http = "POST URL", secrets = { password = "secret:token" }', 200, "unproven"),
