@@ -74,7 +74,7 @@ READINGS: Final[Mapping[str, Reading | None]] = {
     "xml-text": Reading("The text goes on as esb has read it, without the rest of its element."),
     OTHER_DOUBT: None,
 }
-"""A doubt with None cannot be accepted for one item, because the data that it needs is not there or nobody has said
+"""Send anyway is not offered for a doubt with None, because the data that it needs is not there or nobody has said
 what would happen."""
 
 

@@ -12,7 +12,7 @@ from esb.config.sections.waivers import GUESS_WARNING, find_suggested_place, for
 from esb.config.specs.components import Place
 from esb.config.specs.routes import RouteSpec
 from esb.engine.routing.plan_context import DecisionLog, decisions_to_show
-from esb.message.doubt_names import ABSENT_NAME, INCOMPLETE_GROUP, NEWER_VALUE, USED_NUMBER, name_doubt
+from esb.message.doubt_names import ABSENT_NAME, INCOMPLETE_GROUP, NEWER_VALUE, OTHER_DOUBT, USED_NUMBER, name_doubt
 from esb.message.doubt_readings import READINGS, Reading, find_reading
 
 _INCOMPLETE_CODE: Final = "M346"
@@ -31,6 +31,11 @@ class HeldDoubt(Struct, frozen=True):
     def rule(self) -> str:
         """The name under which an operator waives it."""
         return doubt_rule(self.name, self.place)
+
+    @property
+    def can_be_waived(self) -> bool:
+        """Whether a waiver that names it passes it. Without a reading, that holds only for the doubt of a plugin."""
+        return self.reading is not None or self.name == OTHER_DOUBT or self.name not in READINGS
 
 
 def list_doubts(letter: DeadLetter, trace: bytes, config: Config) -> list[HeldDoubt]:
@@ -61,7 +66,7 @@ def choose_waivers(letter: DeadLetter, trace: bytes, config: Config, rule: str) 
     doubts = [doubt for doubt in list_doubts(letter, trace, config) if rule in (doubt.rule, doubt.place)]
     errors = decisions_to_show(trace).errors if letter.state == "quarantined" else ()
     broken = [rule_name(error.message, error.place) for error in errors if error.code != GUESS_WARNING]
-    return [rule] if rule in broken else [doubt.rule for doubt in doubts if doubt.reading is not None]
+    return [rule] if rule in broken else [doubt.rule for doubt in doubts if doubt.can_be_waived]
 
 
 def list_waivers(letter: DeadLetter, trace: bytes, config: Config) -> list[str]:

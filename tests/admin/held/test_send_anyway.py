@@ -1,13 +1,17 @@
 """An operator accepts one doubt at one place for some items, after a preview."""
 
 import json
+import shlex
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, nullcontext
+from pathlib import Path
 from typing import Any
 
 import pytest
 from msgspec import defstruct
+from support.command_bus import CommandBus
 from support.doubtful_messages import JSON, SPLIT, WRITE, Example
+from support.waiting import block_until
 
 from esb import Component, hook, note_guess
 from esb.admin.changes.applying import PlanOutdated
@@ -16,6 +20,7 @@ from esb.admin.held.actions import list_actions
 from esb.admin.held.dead_letter_commands import list_held, release_held, waive_rule
 from esb.admin.held.outcome_words import describe_waived
 from esb.config.contracts.waivers import with_waivers
+from esb.config.sections.waivers import format_waiver
 from esb.engine.store.outbox.rows import pack
 from esb.features.replay.again.handlers import preview_again
 from esb.features.replay.handlers import preview_replay
@@ -217,3 +222,33 @@ async def test_the_waiver_of_a_delivery_survives_its_repeat_with_new_content() -
         await harness.apply_config(example.config().replace('"1"', '"2"'))
         repeat = await send_message_again(create_control_bus(harness.bus), {"id": item["id"], "through": "now"})
         assert (repeat["trial"]["verdict"], repeat["arrived"], await read_held(harness)) == ("changes", 1, [])
+
+
+@pytest.mark.parametrize("name", ["", "acme.odd"])
+@pytest.mark.parametrize("way", ["place", "configuration"])
+async def test_a_plugins_doubt_without_a_reading_is_waived_by_its_place(name: str, way: str) -> None:
+    example = Example([], "", target='doubting = "x"')
+    async with hold(example, {}, plugins=[Doubting((name, ""))], real=["out"]) as harness:
+        [item] = await read_held(harness)
+        assert (item["hold"], item["waivable"]) == ("no-reading", "")
+        if way == "place":
+            assert (await waive(harness, "target.out"))["waived"] == 1
+        else:
+            await harness.apply_config(f"{example.config()}\n{format_waiver(item['doubt'], 'target.out', 'agreed')}")
+            await release_held(create_control_bus(harness.bus), {"kind": "held", "all": True})
+        assert await read_held(harness) == []
+
+
+@pytest.mark.slow
+def test_a_waiver_reaches_the_items_of_all_workers(tmp_path: Path) -> None:
+    targets = 'target = { out = { file = "out" }, other = { file = "other" } }'
+    route = f"[route.r]\nfrom = {{ route = true }}\ndo = [{JSON}]\n{CASES}"
+    crew = CommandBus(tmp_path, f'esb = 2\ndefaults.owner = "t@example.org"\n{targets}\n{route}')
+    with crew.running("--workers", "2"):
+        for number in range(1, 5):
+            crew.post("r", json.dumps({"n": number}))
+        words = ["held", "waive", "--all", "--rule", "route.r.cases:absent-name", "--why", "agreed"]
+        seen = crew.json(*words, "--diff")
+        assert describe_waived(seen) == "4 to out"
+        assert crew.json(*shlex.split(seen["next"])[1:])["waived"] == 4
+        block_until(lambda: len(list((tmp_path / "out").glob("[!.]*"))) == 4)

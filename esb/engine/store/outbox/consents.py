@@ -12,13 +12,16 @@ from esb.message.doubt_names import name_doubt
 from esb.message.doubt_readings import READINGS, find_reading
 
 
-def record_consent(db: sqlite3.Connection, row: int, params: DeliveryParams) -> str:
-    """Marks a held delivery that has waited for a person's consent. Returns the rule of the accepted doubt, or ""."""
+def record_consent(db: sqlite3.Connection, row: int, params: DeliveryParams, *, is_waiver: bool) -> str:
+    """Marks a held delivery that has waited for a person's consent. Returns the rule of the accepted doubt, or "".
+
+    Only a waiver, which names the doubt, accepts one that has no reading.
+    """
     cause, reason = db.execute("SELECT cause, error FROM delivery WHERE id = ?", (row,)).fetchone()
     rule = ""
     if cause == "unconfirmed":
         mark = {AGREED_KEY: ""}
-    elif cause == "doubted" and find_reading(reason):
+    elif cause == "doubted" and (is_waiver or find_reading(reason)):
         place = find_suggested_place(reason)
         rule = doubt_rule(name_doubt(reason), place) if place else ""
         earlier = params.values.get(INSISTED_KEY, "").splitlines()
