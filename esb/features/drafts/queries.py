@@ -50,12 +50,6 @@ def save_draft(transaction: Transaction, draft: DraftRow, content: bytes | None 
     return transaction.db.execute(statement, values).rowcount == 1
 
 
-def amend_draft(transaction: Transaction, draft: DraftRow, content: bytes) -> None:
-    """Replaces a draft without making a new revision. Does nothing if the stored draft has another revision."""
-    statement = "UPDATE draft SET about = ?, content = ? WHERE id = ? AND kind = ? AND revision = ?"
-    transaction.db.execute(statement, (draft.about, content, draft.id, draft.kind, draft.revision))
-
-
 def delete_draft(transaction: Transaction, id: str, revision: int) -> bool:
     """Deletes a draft if it has this revision, and returns whether it did."""
     return transaction.db.execute("DELETE FROM draft WHERE id = ? AND revision = ?", (id, revision)).rowcount == 1

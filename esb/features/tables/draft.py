@@ -37,8 +37,7 @@ class TableDraft(Struct, frozen=True, kw_only=True):
     """An edit of a table that is not applied yet, with its approval state.
 
     `base` is the version of the table that it changes, `disk` a version of the file that was merged into it.
-    `submitter` is the user who asked to apply it. With `has_failed` it could not be applied at its time. With
-    `needs_loader` the loader has refused its rows before, so each further edit is checked by the loader too.
+    `submitter` is the user who asked to apply it. With `has_failed` it could not be applied at its time.
     """
 
     id: str
@@ -62,7 +61,6 @@ class TableDraft(Struct, frozen=True, kw_only=True):
     has_failed: bool = False
     upload: Upload = ""
     decision: Decision = ""
-    needs_loader: bool = False
 
     @property
     def replaces_file(self) -> bool:
@@ -104,6 +102,8 @@ _RECALL_S: Final = 7 * 24 * 3600
 _LAST_READ: Final[WeakKeyDictionary[Table, tuple[str, int, DraftRows]]] = WeakKeyDictionary()
 _RECENT_ROWS: Final = SizedCache[tuple[str, str, int], _RecentRows](max_entries=2000, max_bytes=8_000_000)
 """The rows of recent revisions by table, draft and revision. An open grid may still show one of them."""
+_LOAD_ERRORS: Final = SizedCache[str, tuple[int, list[CellProblem]]](max_entries=200, max_bytes=1_000_000)
+"""The reviewed revision and its errors, by draft. They are only in memory, because a review changes nothing."""
 
 
 async def read_drafts(control: ControlBus) -> list[TableDraft]:
@@ -195,18 +195,21 @@ async def save_draft(
     return draft
 
 
-async def keep_load_errors(
-    control: ControlBus, table: Table, draft: TableDraft, content: DraftRows, errors: list[CellProblem]
-) -> TableDraft:
-    """Saves the errors that a review has found with the reviewed revision, unless a newer one exists."""
-    if errors == content.errors:
-        return draft
-    draft = replace(draft, error_count=len(errors), needs_loader=True)
-    row = queries.DraftRow(draft.id, "table", draft.revision, msgspec.msgpack.encode(draft))
-    encoded = await asyncio.to_thread(msgspec.msgpack.encode, replace(content, errors=errors))
-    await control.access.commit(lambda transaction: queries.amend_draft(transaction, row, encoded))
-    _LAST_READ.pop(table, None)
-    return draft
+def keep_load_errors(draft: TableDraft, errors: list[CellProblem]) -> None:
+    """Remembers the errors that the loader has found in the review of this revision, so that the grid shows them."""
+    if errors or was_refused(draft):
+        _LOAD_ERRORS.put(draft.id, (draft.revision, errors), sum(len(item["text"]) for item in errors))
+
+
+def was_refused(draft: TableDraft) -> bool:
+    """Whether the loader has refused the rows of a draft in a review, so that it checks further edits too."""
+    return _LOAD_ERRORS.get(draft.id) is not None
+
+
+def recall_load_errors(draft: TableDraft) -> list[CellProblem] | None:
+    """Returns the errors of the last review of this revision, or None if this process has none."""
+    found = _LOAD_ERRORS.get(draft.id)
+    return found[1] if found is not None and found[0] == draft.revision else None
 
 
 def is_overtaken(table: Table, draft: TableDraft) -> bool:
@@ -215,6 +218,7 @@ def is_overtaken(table: Table, draft: TableDraft) -> bool:
 
 
 def draft_json(caller: ActingUser, table: Table, draft: TableDraft) -> DraftJson:
+    errors = recall_load_errors(draft)
     return {
         "id": draft.id,
         "table": draft.table,
@@ -229,7 +233,7 @@ def draft_json(caller: ActingUser, table: Table, draft: TableDraft) -> DraftJson
         "note": draft.note,
         "undoes": draft.undoes,
         "counts": draft.counts,
-        "error_count": draft.error_count,
+        "error_count": draft.error_count if errors is None else len(errors),
         "may_approve": may_approve(caller, table, draft.authors),
         "is_overtaken": is_overtaken(table, draft),
     }

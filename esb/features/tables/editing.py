@@ -33,6 +33,7 @@ from esb.features.tables.draft import (
     read_rows,
     recall_rows,
     save_draft,
+    was_refused,
 )
 from esb.features.tables.load_errors import find_load_errors
 from esb.features.tables.merging import merge_rows
@@ -196,7 +197,7 @@ async def _find_errors(control: ControlBus, table: Table, draft: TableDraft, row
     As in the review, it does not judge a draft that lacks the changes which were applied meanwhile.
     """
     errors = await asyncio.to_thread(check_cells, table, rows)
-    if not (table.templates or draft.needs_loader) or draft.base != table.version:
+    if not (table.templates or was_refused(draft)) or draft.base != table.version:
         return errors
     loaded = await find_load_errors(control.require_bus(), table, rows)
     if not errors:

@@ -106,7 +106,7 @@ async def _test_rows(
         review["warnings"] += warnings
     except FaultyRows as error:
         review["errors"] = error.errors
-    draft = await keep_load_errors(control, table, draft, content, review["errors"])
+    keep_load_errors(draft, review["errors"])
     review["draft"] = draft_json(request, table, draft)
     review["can_apply"] = not (review["errors"] or table.read_only)
     return review

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Final, Literal, TypedDict
 
 import msgspec
+from msgspec.structs import replace
 
 from esb.admin.api.members import Members
 from esb.admin.api.merge_rules import Latest
@@ -22,7 +23,15 @@ from esb.features.tables.catalog import read_catalog
 from esb.features.tables.cell_checks import describe_columns
 from esb.features.tables.deployments import describe_deployment, identify_deployment, read_undecided
 from esb.features.tables.differences import changed_cells
-from esb.features.tables.draft import DraftRows, TableDraft, draft_json, open_draft, read_drafts, read_rows
+from esb.features.tables.draft import (
+    DraftRows,
+    TableDraft,
+    draft_json,
+    open_draft,
+    read_drafts,
+    read_rows,
+    recall_load_errors,
+)
 from esb.features.tables.files import WORKBOOK_SUFFIX, refusing_as_decode_error, sheet_name
 from esb.features.tables.matching import match_values
 from esb.features.tables.readings import cells_of_rows, find_warnings, read_cells
@@ -119,7 +128,9 @@ async def _open_rows(
 ) -> tuple[Table, TableDraft | None, DraftRows]:
     if name := request.get("draft"):
         table, draft = await open_draft(control, request, name)
-        return table, draft, await read_rows(control, table, draft)
+        content = await read_rows(control, table, draft)
+        errors = recall_load_errors(draft)
+        return table, draft, content if errors is None else replace(content, errors=errors)
     table = await rights.open_table(control, request, request["table"])
     return table, None, DraftRows(table.columns, table.rows, table.rows, 0)
 

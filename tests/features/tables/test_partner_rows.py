@@ -14,6 +14,8 @@ from support.partner_rows import CONFIG, FILES, HEADER
 from support.table_bus import TableBus, open_table_bus
 from support.users import bearer
 
+from esb.features.drafts.queries import read_draft
+
 TOKEN = "the-right-token"
 AS2 = """
 [template.as2.target]
@@ -115,9 +117,12 @@ async def test_an_edit_marks_the_cell_that_the_review_refuses(tmp_path, cells, c
 async def test_the_grid_shows_an_error_of_any_review_until_it_is_corrected(tmp_path):
     async with open_table_bus(tmp_path) as tables:
         draft = (await tables.post("/edit", table="terms.csv", edits=[{"op": "move", "row": 1}]))["draft"]
+        stored = await tables.bus.store.query(read_draft, "table", draft["id"])
         errors = (await tables.get("/review", draft=draft["id"]))["errors"]
+        assert await tables.bus.store.query(read_draft, "table", draft["id"]) == stored
         shown = await tables.get("/rows", table="terms.csv", draft=draft["id"], only="errors")
         assert (draft["error_count"], shown["errors"], [row["id"] for row in shown["rows"]]) == (0, errors, [1])
+        assert shown["draft"]["error_count"] == len(errors)
         edited = await tables.act("/edit", draft, edits=[{"op": "set", "row": 2, "cells": {"days": "3"}}])
         assert edited["errors"] == errors
         edited = await tables.act("/edit", edited["draft"], edits=[{"op": "move", "row": 2}])
