@@ -175,11 +175,21 @@ def test_a_dead_delivery_is_shown_with_all_that_is_known_of_it(shop: Shop) -> No
     assert [item["id"] for item in shop.json(*preview)["deliveries"]] == [name]
 
 
+def test_an_edit_of_several_items_counts_what_their_release_sends(shop: Shop, tmp_path: Path) -> None:
+    names = shop.dead('{"total": 2}', '{"total": 3}')
+    assert shop.call("held", "export", *names, "-o", str(tmp_path / "out")).exit_code == 0
+    for file in (tmp_path / "out").iterdir():
+        file.write_text('{"total": 5}')
+    output = shop.call("held", "edit", *names, str(tmp_path / "out"), "--reason", "a slip")
+    assert "a release sends: 2 to strict" in output.stderr
+
+
 def test_an_edit_is_noted_and_keeps_the_original(shop: Shop, tmp_path: Path) -> None:
     (name,) = shop.dead('{"total": 2}')
     (tmp_path / "mended.json").write_text('{"total": 5}')
     output = shop.call("held", "edit", name, str(tmp_path / "mended.json"), "--reason", "a slip")
     assert (output.exit_code, output.stdout) == (0, "1 edited\n")
+    assert "a release sends: 1 to strict" in output.stderr
     (shown,) = shop.json("held", "show", name)["letters"]
     assert shown["original"]["text"] == '{"total": 2}'
     assert shown["failing"]["text"] == '{"total":4}', "it was not tried with the edited bytes yet"

@@ -4,8 +4,9 @@ from collections.abc import Sequence
 from typing import Final
 
 from esb.admin.control_bus import ControlBus
-from esb.admin.held.failed_deliveries import DeliveryTrial, Planning, read_stored, try_items
+from esb.admin.held.failed_deliveries import DeliveryTrial, Planning, try_items
 from esb.admin.held.outdated_items import MAX_NAMED
+from esb.admin.held.stored_items import read_stored
 from esb.admin.repair.commands import TRY_AGAIN
 from esb.admin.repair.kinds import Cause
 from esb.admin.store.dead_letter_queries import DeadLetter

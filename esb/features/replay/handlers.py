@@ -21,6 +21,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import scopes
 from esb.admin.endpoints.declarations import NO_PREVIEW, get, post
 from esb.admin.held.dead_letter_details import PREVIEW_BYTES
+from esb.admin.held.delivered_items import list_repeat_effects
 from esb.admin.held.failed_deliveries import DeliveryTrial, list_effects, try_items
 from esb.admin.held.halted_targets import RejectionPauses, TargetHalt, find_halts, find_resumable, is_operator
 from esb.admin.held.outcome_counts import OutcomeCounts
@@ -43,6 +44,7 @@ from esb.admin.request_parsing import (
     parse_limit,
     parse_past_time,
     parse_required_selection,
+    parse_selection,
     selection_command,
     show_selection,
 )
@@ -214,6 +216,7 @@ async def preview_replay(control: ControlBus, request: PreviewRequest) -> Replay
             ]
     outdated += await control.query(read_outdated, control.config, items, [item for item in trials if item.target])
     ready = [item for item in trials if item.is_sent]
+    repeated = await list_repeat_effects(control, parse_selection(request)) if request.get("delivered") else []
     command = selection_command(show_selection(request, control.names), "replay")
     return {
         "selected": len(items),
@@ -231,7 +234,7 @@ async def preview_replay(control: ControlBus, request: PreviewRequest) -> Replay
         "repeats": await _list_repeats(control, items) + warn_of_kept_ids(ready),
         "unguarded": await warn_of_ways(control, items),
         "counts": count_verdicts(trials),
-        "effects": count_effects(control.config, list_effects(ready)),
+        "effects": count_effects(control.config, [*list_effects(ready), *repeated]),
         "deliveries": shown,
         "halts": await find_halts(control, targets_of(ready)),
         "resumable": sorted(await find_resumable(control) & targets_of(ready)),

@@ -20,15 +20,16 @@ from msgspec.structs import astuple, replace
 from esb.admin.access.redactor import Redactor
 from esb.admin.api.name_fields import translate_names
 from esb.admin.changes.waiting_report import REPLACED, UpdateReport, count_findings
-from esb.admin.held.failed_deliveries import DeliveryTrial, Planning, list_effects, read_stored
+from esb.admin.held.failed_deliveries import DeliveryTrial, Planning, list_effects
 from esb.admin.held.outdated_items import read_warnings
 from esb.admin.held.seen_items import count_later
+from esb.admin.held.stored_items import read_stored
 from esb.admin.messages.message_words import name_content
 from esb.admin.repair.commands import command_of
 from esb.admin.repair.effect_words import EffectJson, describe_effects
 from esb.admin.repair.effects import count_effects
 from esb.admin.repair.kinds import UNPAIRED, Cause
-from esb.admin.request_parsing import BadRequest, parse_selection
+from esb.admin.request_parsing import BadRequest, parse_selection, selection_command
 from esb.admin.request_types import Selecting
 from esb.admin.store.replay import EncodedOutput, Selected
 from esb.admin.store_access import query_on_rows
@@ -202,6 +203,26 @@ def _ask_for_risks(file: Path | None, request: Mapping[str, Any]) -> list[str]:
         print_line(f"! not checked for corrected files and all newer values: {error}", err=True)
         return []
     return _list_risks(preview)
+
+
+def preview_repeats(file: Path | None, request: Mapping[str, Any], as_json: bool) -> None:
+    """Prints what a release that includes the delivered items would send, and the command that does it."""
+    preview = _ask_for_preview(file, {**request, "delivered": True, "through": "sent"})
+    command = selection_command({**request, "seen": preview["seen"]}, "replay")
+    lines = describe_effects(preview["effects"]) or ["nothing would be sent"]
+    print_with_next({**preview, "next": f"{command} --delivered"}, as_json, lambda _: print_lines(lines))
+
+
+def confirm_repeats(file: Path | None, request: Mapping[str, Any]) -> None:
+    """Prints what a release that includes the delivered items will send, and asks at a terminal before it adds."""
+    try:
+        effects = _ask_for_preview(file, {**request, "delivered": True, "through": "sent"})["effects"]
+    except CommandError as error:
+        print_line(f"! not checked whether a target gets something twice: {error}", err=True)
+        return
+    shown = [item for item in effects if not (item["needs_consent"] and os.isatty(0))]  # the question has the others
+    print_lines(describe_effects(shown), err=True)
+    confirm_doubles(effects)
 
 
 def _ask_for_preview(file: Path | None, request: Mapping[str, Any]) -> ReplayPreview:

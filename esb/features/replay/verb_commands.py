@@ -46,7 +46,7 @@ lazy from esb.admin.request_parsing import selection_command
 lazy from esb.admin.request_types import ReleaseRequest, TraceRequest
 lazy from esb.admin.store.message_queries import HeldKind
 lazy from esb.features.replay.again.command import run_again
-lazy from esb.features.replay.planned_commands import run_replay
+lazy from esb.features.replay.planned_commands import confirm_repeats, preview_repeats, run_replay
 lazy from esb.features.replay.requests import SendAgainRequest
 lazy from esb.features.replay.send_again import SentAgain, send_message_again
 
@@ -269,13 +269,18 @@ def replay_held(
     them. With --through or --rate, it starts slowly and stops when three items in a row are held again. A target
     that already has the message does not receive it again, unless you pass --delivered."""
     plans_again = bool(selection["through"] or selection["diff"] or rest_of)
+    is_only_diff = selection["diff"] and not (selection["through"] or rest_of)
     options = ReplayOptions.take(selection)
     has_rate = click.get_current_context().get_parameter_source("rate") is not ParameterSource.DEFAULT
     choice = take_choice(selection)
     if choice and (plans_again or has_rate):
         raise click.UsageError(f"--{choice} releases at once: leave out --through, --diff and --rate")
+    if delivered and is_only_diff:
+        require_selection(selection)
+        preview_repeats(file, {"kind": kind, **selection_fields(**selection)}, as_json)
+        return
     if delivered and (plans_again or has_rate):
-        unused, used = ("--delivered", "--through or --diff") if plans_again else ("--rate", "--delivered")
+        unused, used = ("--delivered", "--through") if plans_again else ("--rate", "--delivered")
         print_line(f"! {unused} has no effect with {used}. For delivered items, use esb messages replay", err=True)
     elif has_rate and not plans_again and not call_api(file, read_status)["running"]:
         print_line("! --rate has no effect while the bus is stopped: all are sent when it starts", err=True)
@@ -288,6 +293,9 @@ def replay_held(
         run_replay(file, {**request, "seen": seen}, options, as_json, command)
         return
     release = ReleaseRequest(kind=kind, **change_fields(seen, **selection), delivered=delivered, choice=choice)
+    if delivered:
+        require_selection(selection)
+        confirm_repeats(file, {"kind": kind, **selection_fields(**selection)})
     run_release(file, as_json, {**release, "reason": options.why or ""}, options.overwrite)
 
 

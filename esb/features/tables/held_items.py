@@ -12,8 +12,9 @@ from typing import Any
 from esb.admin.access.redactor import Received, masking_redactor
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints.declarations import get
-from esb.admin.held.failed_deliveries import StoredItem, read_stored, try_stored
+from esb.admin.held.failed_deliveries import try_stored
 from esb.admin.held.seen_items import MAX_ROWS
+from esb.admin.held.stored_items import StoredItem, read_stored
 from esb.admin.messages.message_names import name_messages
 from esb.admin.messages.past_configs import running_replanner
 from esb.admin.repair.commands import DEAD_REPLAY

@@ -13,7 +13,8 @@ from support.http_peer import peer
 from support.wrong_plant import open_plant
 
 from esb.admin.changes.applying import save_change
-from esb.admin.held.failed_deliveries import Planning, read_stored
+from esb.admin.held.failed_deliveries import Planning
+from esb.admin.held.stored_items import read_stored
 from esb.admin.store.replay import Selected
 from esb.clock import VirtualClock
 from esb.config.loader import load

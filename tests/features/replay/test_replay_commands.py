@@ -169,6 +169,14 @@ def test_an_option_that_does_not_go_with_delivered_is_reported(shop: Shop, optio
     assert "esb messages replay" in output.stderr
 
 
+def test_a_repeat_of_delivered_items_shows_its_effect_first(shop: Shop) -> None:
+    (name,) = shop.dead(18)
+    shop.call("held", "replay", name, "--through", shop.mend())
+    output = shop.call("held", "replay", name, "--delivered", "--diff")
+    assert ("! 1 to " in output.stdout, len(shop.erp.taken)) == (True, 1)
+    assert "added a second time" in shop.call("held", "replay", name, "--delivered").stderr
+
+
 def test_a_slow_target_is_reported_as_slow_and_not_as_failed(shop: Shop) -> None:
     names = shop.dead(18, 19)
     plan = shop.mend()

@@ -13,7 +13,7 @@ import pytest
 from lxml import html
 from playwright.async_api import Browser, expect
 from support import amqp_bus
-from support.nodes import group
+from support.nodes import PLAIN, group
 from support.page_bus import check_accessibility, open_page_bus, open_tab, take_screenshots
 from support.servers.databases import PASSWORD, Server, mariadb_server, postgresql_server
 from support.servers.rabbit import Rabbit
@@ -273,3 +273,22 @@ async def test_one_node_corrects_and_replays_for_both(tmp_path: Path, broker: Ra
         assert "1 to erp: added" in await submit(client, address, "/fix", text='{"n": 6}')
         await submit(client, address, "/fix", release="1")
         await until(lambda: {"n": 7} in list_taken())
+
+
+async def test_one_node_sends_anyway_what_both_hold(tmp_path: Path, broker: Rabbit) -> None:
+    cases = """cases = [{{ when = 'body.kind == "test"', drop = "a test" }}, {{ otherwise = true, to = ["erp"] }}]"""
+    async with AsyncExitStack() as stack:
+        nodes = await group(stack, tmp_path, broker.url, "a", "b", text=PLAIN.replace('to = ["erp"]', cases))
+        connector = aiohttp.UnixConnector(path=str(nodes[0].bus.config.data_folder / "admin.sock"))
+        client = await stack.enter_async_context(aiohttp.ClientSession("http://localhost", connector=connector))
+        for node in nodes:
+            await node.bus.inbound.inject("orders", Incoming(body=b'{"n": 1}', can_reject=False))
+        address = "/ui/held/held/send-anyway?all=1&rule=route.orders.cases:absent-name"
+
+        async def shows_both() -> bool:
+            return "2 to erp" in await read_effects(client, address)
+
+        await until(shows_both)
+        await submit(client, address, "send-anyway", reason="agreed")
+        await until(lambda: sum(len(node.targets["erp"].bodies) for node in nodes) == 2)
+        assert (await nodes[0].ask("/held/held"))["messages"] == []

@@ -182,6 +182,7 @@ async def test_an_editor_updates_what_waits_and_replays_only_what_the_change_alt
     change = {"table": "plants", "change": outcome["change"]}
     affected = await tables.get("/affected", **change)
     assert (affected["outdated"], [item["name"] for item in affected["examples"]]) == (1 - at_once, ["order 1"])
+    assert [(item["target"], item["effect"], item["count"]) for item in affected["effects"]] == [("erp", "adds", 1)]
     assert (await tables.post("/update", **change))["count"] == 1 - at_once
     assert (await tables.post("/replay", **change))["count"] == 0
     await tables.client.post("/resume", raise_for_status=True, **operate)

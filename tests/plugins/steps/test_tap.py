@@ -7,7 +7,8 @@ from collections.abc import Mapping
 import pytest
 from support import held_items
 
-from esb.admin.held.failed_deliveries import Planning, read_stored
+from esb.admin.held.failed_deliveries import Planning
+from esb.admin.held.stored_items import read_stored
 from esb.admin.store.dead_letter_queries import Selection
 from esb.admin.store.replay import Selected
 from esb.dry_run.replan import open_replanner
