@@ -175,7 +175,7 @@ async def _count_events(page_request: PageRequest, name: str) -> Outlook:
                 facts.append(f"Topic {topic['name']} has {events} since {format_moment(topic['oldest'], zone)}.")
         if subscription["oldest"]:
             oldest = format_moment(subscription["oldest"], zone)
-            facts.append(f"The events since {oldest} are still unread. A later time skips some of them for good.")
+            facts.append(f"The events since {oldest} are still unread. It gets them whatever time you choose.")
     question = Question("since", f"From ({zone})", "datetime-local", is_required=True)
     return Outlook(facts or ["No event is stored."], [question])
 

@@ -216,6 +216,18 @@ async def test_a_subscriber_that_is_set_back_gets_the_events_since_then_as_new_m
             await replay_subscription(create_control_bus(bus.bus), {**asked, "name": "biling"})
 
 
+async def test_a_replay_from_a_later_time_skips_no_unread_event() -> None:
+    async with open_harness(BEGIN + ORDERS + BILLING + SHIPPING) as bus:
+        await bus.bus.pauses.pause("route", "billing", "the ledger is closed")
+        await bus.send("orders", "unread")
+        await bus.settled()
+        bus.clock.advance(3600)
+        await replay_subscription(create_control_bus(bus.bus), {"name": "billing", "since": str(bus.clock.now())})
+        await bus.bus.pauses.resume("route", "billing")
+        await bus.settled()
+        assert bus.targets["bank"].bodies == [b"unread"]
+
+
 async def test_an_event_that_breaks_the_contract_of_its_topic_is_bad_data_of_the_publishing_route() -> None:
     contract = '{"type": "object", "required": ["id"]}'
     kept = '[topic."order.created"]\ncontract = "order@1"\n'

@@ -115,9 +115,12 @@ def count_available(db: sqlite3.Connection, wanted: SubscriptionSpec) -> int:
 
 
 def rewind(transaction: Transaction, name: str, start: str | float) -> int:
-    """Sets a subscription back, so that it gets the events since then again as new messages; returns how many."""
+    """Sets a subscription back, so that it gets the events since then again as new messages. It never moves forward,
+    which would skip unread events. Returns the number of events that it will get.
+    """
     given = (find_position(transaction.db, start), name)
-    transaction.db.execute("UPDATE subscription SET position = ?, round = round + 1 WHERE name = ?", given)
+    query = "UPDATE subscription SET position = min(position, ?), round = round + 1 WHERE name = ?"
+    transaction.db.execute(query, given)
     return next((item.lag for item in read_subscriptions(transaction.db) if item.name == name), 0)
 
 
