@@ -120,7 +120,7 @@ async def test_the_alert_of_a_route_reports_the_target(way: str, holds: bool) ->
         read = group_reader(harness.bus)
         status = await read("/status")
         for target in status["targets"]:
-            target["failing"] = "D411"
+            target |= {"failing": "D411", "works": False}
         seen = Observation(harness.bus.config, status, await read("/alerts/figures"), Trends(), harness.clock.now())
     findings, _ = check_conditions(seen)
     assert any(finding.subject == "target.erp" for finding in findings) == holds

@@ -20,14 +20,27 @@ from esb.engine.store.staged import topic_events
 from esb.message.ids import uid_of_source_id
 from esb.message.topic_names import topic_matches
 
+MAX_FOLLOWED: Final = 500
+"""The newest messages of a family that are followed. Of the others only those in trouble are read."""
 _FAMILY: Final = f"""WITH RECURSIVE family (id) AS (SELECT id FROM message WHERE id IN {ROWS_OF_UIDS}
-UNION SELECT child.id FROM family JOIN message child ON child.parent = family.id
-UNION SELECT {row_of("f.gathered_into")} FROM family JOIN message_facts f USING (id) WHERE f.gathered_into <> '')
-SELECT DISTINCT m.state, iif(d.round AND d.ended_at AND d.state <> 'dead', NULL, d.state), e.topic, e.seq,
-iif(e.seq, m.uid, '') FROM family CROSS JOIN message m ON m.id = family.id
+UNION SELECT child.id FROM family JOIN message child
+    ON child.id IN (SELECT id FROM message WHERE parent = family.id ORDER BY part DESC LIMIT ?)
+UNION SELECT {row_of("f.gathered_into")} FROM family JOIN message_facts f USING (id) WHERE f.gathered_into <> ''
+ORDER BY 1 DESC LIMIT ?) SELECT id FROM family"""
+_TROUBLED: Final = """WITH followed (id) AS (SELECT value FROM json_each(:followed)), troubled (id) AS (
+SELECT id FROM message WHERE reason <> '' AND id BETWEEN :first AND :last AND state NOT IN ('done', 'dropped')
+UNION ALL SELECT message FROM delivery
+    WHERE error <> '' AND message BETWEEN :first AND :last AND state NOT IN ('delivered', 'dropped'))
+SELECT min(m.id) FROM troubled CROSS JOIN message m USING (id) LEFT JOIN delivery d ON d.message = m.id
+WHERE m.parent IN followed OR m.root IN followed GROUP BY m.state, d.state"""
+"""One message for each kind of trouble in a family. The indexes of reasons have only the few rows with one."""
+_STATES: Final = f"""SELECT DISTINCT m.state, iif(d.round AND d.ended_at AND d.state <> 'dead', NULL, d.state),
+e.topic, e.seq, iif(e.seq, m.uid, '') FROM json_each(?) listed CROSS JOIN message m ON m.id = listed.value
 LEFT JOIN delivery d ON d.message = m.id AND (d.{IS_TO_RECIPIENT} OR d.state = 'parked')
 LEFT JOIN event e ON e.message = m.id AND m.made = 'event'"""
-"""The states in the families of some messages, and their events. An ended repeat says nothing: the target has it."""
+"""The states of some messages, and their events. An ended repeat says nothing: the target has it."""
+_INCOMPLETE: Final = "incomplete"
+"""Is among the states of a family that was not read whole, and so is never called done."""
 
 
 async def read_overall_state(control: ControlBus, message: MessageRow) -> str:
@@ -45,6 +58,8 @@ def _choose_state(stored: str, found: Collection[str]) -> str:
         return stored
     if "expired" in found:
         return "expired"
+    if _INCOMPLETE in found and stored == "done":
+        return "split"
     return "dropped" if stored == "done" and "dropped" in found and "delivered" not in found else stored
 
 
@@ -56,7 +71,12 @@ def _read_family_states(db: sqlite3.Connection, uid: str, subscribers: Mapping[s
     states: set[str] = set()
     uids = [uid]
     while uids:
-        rows = db.execute(_FAMILY, (json.dumps(uids),)).fetchall()
+        family = [row for (row,) in db.execute(_FAMILY, (json.dumps(uids), MAX_FOLLOWED, MAX_FOLLOWED))]
+        if len(family) == MAX_FOLLOWED:
+            states.add(_INCOMPLETE)
+            span = {"followed": json.dumps(family), "first": min(family), "last": max(family)}
+            family += [row for (row,) in db.execute(_TROUBLED, span)]
+        rows = db.execute(_STATES, (json.dumps(family),)).fetchall()
         states.update(state for message, delivery, *_ in rows for state in (message, delivery) if state)
         events = [(topic, seq, event) for _, _, topic, seq, event in rows if event]
         uids = []

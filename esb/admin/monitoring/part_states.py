@@ -7,13 +7,7 @@ from typing import Final, Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.admin.monitoring.incidents import (
-    Incident,
-    halt_kind,
-    list_incidents,
-    list_target_incidents,
-    route_of,
-)
+from esb.admin.monitoring.incidents import Incident, halt_kind, list_incidents, route_of
 from esb.admin.monitoring.route_links import RouteLinks
 from esb.admin.monitoring.shown_problems import with_all_problems
 from esb.groups import group_pairs
@@ -95,15 +89,6 @@ def find_states(status: BusStatus) -> dict[str, PartState]:
         return states
     stopped = {part: state for part, state in states.items() if state.name == "ok"}
     return states | {part: PartState(name="stopped", word="stopped", owner=it.owner) for part, it in stopped.items()}
-
-
-def find_delivery_state(target: TargetStatus) -> PartState:
-    """The state of a target by its deliveries alone, for the alert `down` and its gauges.
-
-    A delivery that keeps failing is worth that alert, also while the target takes others.
-    """
-    incidents = list(list_target_incidents({**target, "works": False}))
-    return _of_target(target, incidents)
 
 
 def complete_status(status: BusStatus) -> BusStatus:

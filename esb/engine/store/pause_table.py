@@ -77,8 +77,16 @@ def read_pause_time(db: sqlite3.Connection, pause: StoredPause) -> float | None:
 
 def read_pause_starts(db: sqlite3.Connection, scope: str) -> dict[str, float]:
     """The time at which each pause of this scope was set, by name, as far as the journal has it."""
-    times = {pause.name: read_pause_time(db, pause) for pause in read_pauses(db) if pause.scope == scope}
-    return {name: at for name, at in times.items() if at is not None}
+    wanted = {pause.name for pause in read_pauses(db) if pause.scope == scope}
+    starts: dict[str, float] = {}
+    if not wanted:
+        return starts
+    for at, what, name in _read_actions(db, scope):
+        if what == "pause" and name in wanted:
+            starts.setdefault(name, at)
+        if len(starts) == len(wanted):
+            break
+    return starts
 
 
 def _read_actions(db: sqlite3.Connection, scope: str) -> Iterator[tuple[float, str, str]]:

@@ -3,6 +3,7 @@
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
+from functools import cached_property
 from math import inf
 from statistics import median
 from typing import Any, Final
@@ -19,7 +20,7 @@ from esb.admin.monitoring.incidents import (
     list_incidents,
     route_of,
 )
-from esb.admin.monitoring.part_states import find_delivery_state
+from esb.admin.monitoring.part_states import PartState, find_states
 from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
 from esb.admin.monitoring.route_links import RouteLinks
 from esb.config.head import bus_time_zone
@@ -45,7 +46,7 @@ _OF_OUTAGE: Final = frozenset({"down", "problem", "errors", "age", "silent", "la
 """The kinds of findings that the outage of a connection explains."""
 
 
-class Observation(Struct, frozen=True):
+class Observation(Struct, frozen=True, dict=True):
     """The bus at one moment, over all workers and nodes that respond."""
 
     config: Config
@@ -58,6 +59,11 @@ class Observation(Struct, frozen=True):
     def is_partial(self) -> bool:
         """Whether the store of a worker or node is missing in the figures."""
         return any(item.get("absent") or item.get("alone") for item in (self.status, self.figures))
+
+    @cached_property
+    def states(self) -> Mapping[str, PartState]:
+        """The state of each part. Open alerts are left out, because each would keep itself open."""
+        return find_states({**self.status, "alerts": []})
 
 
 class Undecided(Struct, frozen=True):
@@ -157,20 +163,15 @@ def _list_undecided_connections(seen: Observation) -> Iterator[FindingKey]:
 
     Neither a missing member nor a pause of it, or of a target that has failed, shows that a connection works.
     """
-    retried = (one for one in seen.status["targets"] if one["retrying"])
-    paused = {f"target.{one['name']}" for one in retried if find_delivery_state(one).is_intended}
+    retried = (f"target.{one['name']}" for one in seen.status["targets"] if one["retrying"])
+    paused = {target for target in retried if seen.states[target].is_intended}
     for item in seen.status.get("named_connections", ()):
         if seen.is_partial or item.get("paused") or paused.intersection(item["parts"]):
             yield from ((alert, f"connection.{item['name']}", "down") for alert in seen.config.alerts)
 
 
 def _list_incidents(status: BusStatus) -> list[Incident]:
-    """Lists the incidents of the status, as if no target worked.
-
-    A delivery that keeps failing is worth its alert, also while the target takes others.
-    """
-    targets: list[TargetStatus] = [{**item, "works": False} for item in status["targets"]]
-    return list_incidents({**status, "alerts": [], "targets": targets})
+    return list_incidents({**status, "alerts": []})
 
 
 def _affected_routes(
@@ -231,8 +232,8 @@ def _check_down(spec: AlertSpec, target: TargetStatus, seen: Observation) -> Ite
     deliveries that fail.
     """
     name = target["name"]
-    state = find_delivery_state(target)
     subject = f"target.{name}"
+    state = seen.states[subject]
     page = f"/ui/targets/{name}"
     if not spec.down or state.name == "off":
         return

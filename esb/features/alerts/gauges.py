@@ -9,7 +9,7 @@ from prometheus_client import Metric
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.bus_status import BusStatus
-from esb.admin.monitoring.part_states import find_delivery_state
+from esb.admin.monitoring.part_states import find_states
 from esb.admin.monitoring.part_status import RouteStatus
 from esb.admin.monitoring.status_gauges import gauge
 from esb.admin.store.dead_letter_queries import count_held_deliveries, count_outdated
@@ -61,7 +61,8 @@ def alarm_gauges(status: BusStatus, details: Details) -> Iterator[Metric]:
 
 def _of_targets(status: BusStatus, details: Details) -> Iterator[Metric]:
     targets = status["targets"]
-    states = {item["name"]: find_delivery_state(item) for item in targets}
+    of_parts = find_states(status)
+    states = {item["name"]: of_parts[f"target.{item['name']}"] for item in targets}
     down = (((name,), state.name == "failing") for name, state in states.items())
     yield _gauge("esb_target_down", "1 while a target fails or gets nothing", ["target"], down)
     paused = (((name,), state.is_intended) for name, state in states.items())

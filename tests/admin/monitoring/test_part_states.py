@@ -1,6 +1,8 @@
 """Each route, target, connection and message has one state, which all views show and a restart keeps."""
 
+import json
 import re
+import sqlite3
 from itertools import combinations
 from pathlib import Path
 from typing import Any
@@ -12,6 +14,7 @@ from support.page_bus import PageBus, open_page_bus
 
 from esb.admin.api.merge_rules import merge_values
 from esb.admin.control_bus import create_control_bus
+from esb.admin.monitoring import message_states
 from esb.admin.monitoring.bus_status import BusStatus
 from esb.admin.monitoring.part_states import find_states
 from esb.admin.monitoring.status import read_status
@@ -100,6 +103,17 @@ async def test_all_views_show_the_same_state(tmp_path: Path, pair: tuple[str, st
     assert re.search(rf"^erp +{wanted} ", screen.get(), re.MULTILINE)
 
 
+async def test_a_target_that_works_again_is_not_down_although_a_delivery_awaits_its_retry(tmp_path: Path) -> None:
+    async with open_page_bus(tmp_path, CONFIG, sources=True) as bus:
+        await send(bus, "down", "200")
+        await send(bus)
+        assert await read_words(bus, "/ui/targets/erp", "state") == "attention"
+        assert 'esb_target_down{target="erp"} 0' in await bus.text("/metrics")
+        figures = await group_reader(bus.harness.bus)("/alerts/figures")
+        seen = Observation(bus.harness.bus.config, await get(bus, "/status"), figures, Trends(), 0.0)
+        assert check_conditions(seen)[0] == []
+
+
 async def test_a_restart_keeps_the_starts_of_an_outage_and_of_a_pause(tmp_path: Path) -> None:
     async def read_starts() -> dict[str, str | None]:
         return {item["component"]: item["since"] for item in (await get(bus, "/status"))["states"]}
@@ -170,6 +184,29 @@ async def test_a_message_has_the_worst_state_of_its_descendants(tmp_path: Path, 
         await bus.harness.bus.pauses.resume("target", "erp")
         await bus.harness.settled()
         assert await read_states() == {"held"}
+
+
+async def test_the_state_of_a_long_split_costs_no_more_and_shows_its_first_row(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def count_steps(db: sqlite3.Connection, uid: str) -> int:
+        steps: list[None] = []
+        db.set_progress_handler(lambda: steps.append(None), 10)
+        message_states._read_family_states(db, uid, {})
+        db.set_progress_handler(None, 10)
+        return len(steps)
+
+    monkeypatch.setattr(message_states, "MAX_FOLLOWED", 8)
+    async with open_page_bus(tmp_path, WAYS["split"], sources=True) as bus:
+        found = []
+        for rows, answers in ((10, []), (60, []), (10, [Rejected("no")])):
+            bus.harness.targets["erp"].answer(*answers)
+            accepted = await bus.harness.send("orders", json.dumps({"lines": [{"n": n} for n in range(rows)]}))
+            await bus.harness.settled()
+            shown = await get(bus, f"/messages/{accepted.id}")
+            found.append((shown["overall"], await bus.harness.bus.store.query(count_steps, accepted.id)))
+    assert [state for state, _ in found] == ["split", "split", "held"]
+    assert found[1][1] < found[0][1] * 1.2
 
 
 async def test_a_message_is_done_once_it_has_arrived(tmp_path: Path) -> None:
