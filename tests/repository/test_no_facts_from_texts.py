@@ -36,7 +36,6 @@ EXCEPTIONS = {
         supersede_failures read_failed_calls with_place
         UnstoredRequest._supersede_failure _ListWriter._read_bodies _print_dead_letter HoldHints.describe""",
     "adapters report their health as text, and one outage is shown once": "_is_unreachable _root_cause",
-    "a stored notice decides on a button, and the text only completes it": "with_source_notices",
     "a title quotes only what its redacted reason shows": "make_title find_example _describe_doubt",
     "the words of a target are found for lists and notifications": "has_words common_words",
     "the value is `KIND NAME` or `KIND: TEXT`, and the bus writes the kind": """_MENDED erase_from_journal
@@ -46,7 +45,7 @@ EXCEPTIONS = {
     "a check of plugins, or their documentation": "_check_example _names_with_reason",
     "the text is a heading of the manual": "_find_names",
     "no words are read": """_of_problems _parse_reply_text is_simple_delivered decoding_error _source_box
-        _is_in_main_table""",
+        _is_in_main_table with_source_notices""",
 }
 
 

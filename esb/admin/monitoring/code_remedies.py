@@ -11,6 +11,8 @@ DOUBTED_POSITION_CODES: Final = frozenset({"D544", "D552"})
 _UNKNOWN_HOST_KEY: Final = "D474"
 _LOST_SHARE: Final = "D475"
 _VANISHED_ROWS: Final = "S691"
+_UNFIT_SETTING_CODES: Final = frozenset({"D413", "D440", "D446", "D488", "D541"})
+"""The other side responds, but not as the settings expect. The text of the failure says which one may help."""
 
 
 def list_code_remedies(component: str, code: str, position_key: str = "") -> list[Remedy]:
@@ -26,7 +28,9 @@ def list_code_remedies(component: str, code: str, position_key: str = "") -> lis
         return [ACCEPT_FOLDER[kind].of(name=owner)]
     if code == _VANISHED_ROWS and kind == "lookup":
         return [ACCEPT_ROWS.of(name=name)]
+    section = (kind, owner, "from") if kind == "route" else (kind, owner)
     if code == _UNKNOWN_HOST_KEY:
-        section = (kind, owner, "from") if kind == "route" else (kind, owner)
         return [change_setting("Change the host key", *section, "host_key")]
+    if code in _UNFIT_SETTING_CODES and kind in ("route", "target", "connection", "lookup"):
+        return [{**change_setting("Open its settings", *section), "command": ""}]
     return []

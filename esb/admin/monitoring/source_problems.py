@@ -19,6 +19,7 @@ MAX_PER_SOURCE: Final = 10
 TAKEOVER_S: Final = 60.0
 """Seconds after the start in which a process may still get its sources back."""
 REFUSAL_SHOWN_S: Final = 86_400.0
+_UNEXPECTED_PAGE: Final = "D543"
 
 
 async def list_source_problems(control: ControlBus) -> list[ProblemJson]:
@@ -37,17 +38,16 @@ async def with_source_notices(control: ControlBus, problems: list[ProblemJson]) 
     for notice in await control.query(read_problems):
         for problem in problems:
             is_its_health = problem["component"] == notice.source and "title" not in problem
-            if is_its_health and notice.state == "down" and notice.key in problem["reason"]:
+            if is_its_health and notice.state == "down" and problem.get("code") == _UNEXPECTED_PAGE:
                 problem["remedies"] = [*problem.get("remedies", ()), *_list_remedies(control, notice)]
     return problems
 
 
 def _list_remedies(control: ControlBus, item: StoredProblem) -> list[Remedy]:
-    """The remedy that ends a stored problem, if the first word of its key names one."""
-    kind, _, name = item.key.partition(" ")
-    if kind == "reset":
+    """The remedy that ends a stored problem, if it has one."""
+    if item.needs_reset:
         return [RESET_SOURCE.of(name=control.names.shown_part(item.source).removeprefix("route."), key="NAME")]
-    return [ACKNOWLEDGE.of(name=name)] if kind == "notice" else []
+    return [ACKNOWLEDGE.of(name=item.notice)] if item.notice else []
 
 
 def list_hanging_polls(control: ControlBus) -> list[ProblemJson]:

@@ -30,6 +30,13 @@ class StoredProblem(msgspec.Struct, frozen=True):
     title: str
     reason: str
     at: float
+    needs_reset: bool = False
+
+    @property
+    def notice(self) -> str:
+        """The name by which an operator acknowledges it; "" if it is no notice."""
+        kind, _, name = self.key.partition(" ")
+        return name if kind == "notice" else ""
 
 
 def read_problems(db: sqlite3.Connection) -> list[StoredProblem]:
@@ -51,7 +58,7 @@ def acknowledge_problem(transaction: Transaction, name: str, action: OperatorAct
 
     The problem `notice NAME` becomes the information `acknowledged NAME`, which its source reads and ends.
     """
-    problem = next((item for item in read_problems(transaction.db) if item.key == f"notice {name}"), None)
+    problem = next((item for item in read_problems(transaction.db) if name and item.notice == name), None)
     if problem is None:
         return False
     key = f"acknowledged {name}"
@@ -83,7 +90,7 @@ class StoredProblems(SourceProblems):
         problems = await self._store.read(read_problems)
         return [problem.key for problem in problems if (problem.source, problem.adapter) == self._reporter]
 
-    async def report(self, key: str, state: str, title: str, reason: str) -> None:
+    async def report(self, key: str, state: str, title: str, reason: str, *, needs_reset: bool = False) -> None:
         source, adapter = self._reporter
         problem = StoredProblem(
             id=_id_of(self._reporter, key),
@@ -94,6 +101,7 @@ class StoredProblems(SourceProblems):
             title=title,
             reason=reason,
             at=self._clock.now(),
+            needs_reset=needs_reset,
         )
         await self._store.write(lambda transaction: save_problems(transaction, found=[problem], ended=()))
 

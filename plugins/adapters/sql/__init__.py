@@ -42,7 +42,7 @@ lazy from esb_plugins.adapters.sql.lists import ListTarget
 lazy from esb_plugins.adapters.sql.peers import outbox_table, scripted_server
 lazy from esb_plugins.adapters.sql.probe import probe_database
 lazy from esb_plugins.adapters.sql.reading.export import Export
-lazy from esb_plugins.adapters.sql.reading.new_rows import UNKNOWN_PROBLEM, UNREAD_PROBLEM, WAITING_PROBLEM
+lazy from esb_plugins.adapters.sql.reading.new_rows import UNREAD_PROBLEM, WAITING_PROBLEM
 lazy from esb_plugins.adapters.sql.reading.position import describe_position
 lazy from esb_plugins.adapters.sql.row_writers import field_parameters
 lazy from esb_plugins.adapters.sql.source import RowSource
@@ -59,7 +59,7 @@ async def open_source(options: SqlSource, context: Context) -> AsyncIterator[Sou
     if options.export is None:
         await context.problems.end("export")  # of an earlier configuration
     if options.export is None or options.mark is None:
-        for key in {WAITING_PROBLEM, UNKNOWN_PROBLEM, UNREAD_PROBLEM}.intersection(await context.problems.list_keys()):
+        for key in {WAITING_PROBLEM, UNREAD_PROBLEM}.intersection(await context.problems.list_keys()):
             await context.problems.end(key)
     source = RowSource(options, context) if options.export is None else Export(options, context)
     async with source.connections:

@@ -20,8 +20,7 @@ _LETTERED_CODE: Final = re.compile(r"[A-Z][A-Z_-]*\d{1,5}")
 _WORD: Final = re.compile(r"[\w-]+")
 _NOTICE: Final = "notice "
 _ACKNOWLEDGED: Final = "acknowledged "
-_GIVEN_UP: Final = "reset "
-_GIVEN_UP_IN_2_0: Final = "given up "
+_GIVEN_UP: Final = "given up "
 
 
 class UnexpectedPage(Struct, frozen=True):
@@ -107,16 +106,16 @@ class PollDocuments:
         for key in keys:
             form = key.rpartition(" ")[2]
             is_over = form in doubts.confirmed if key.startswith(_ACKNOWLEDGED) else form not in open_forms
-            is_repeated = key.startswith(_GIVEN_UP) and form not in doubts.given_up
-            if is_over or is_repeated or key.startswith(_GIVEN_UP_IN_2_0):
+            if is_over or (key.startswith(_GIVEN_UP) and form not in doubts.given_up):
                 await problems.end(key)
 
     async def report_unread(self, doubts: Doubts) -> None:
         """Reports the polls that an earlier release has left unread, each with the reset that reads it."""
-        problems = self._context.problems
         for form, values in doubts.given_up.items():
-            if _GIVEN_UP + form not in await problems.list_keys():
-                await problems.report(_GIVEN_UP + form, "degraded", "may lack items", self._advise_reset(form, values))
+            reason = self._advise_reset(form, values)
+            await self._context.problems.report(
+                _GIVEN_UP + form, "degraded", "may lack items", reason, needs_reset=True
+            )
 
     def _advise_reset(self, form: str, values: Mapping[str, str]) -> str:
         """Returns the text that says how an operator can repeat a poll that was given up."""

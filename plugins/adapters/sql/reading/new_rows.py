@@ -27,7 +27,6 @@ from esb import Busy, Context, DeliveryError, Incoming, Unavailable
 
 MAX_CHECK_PAUSE_S: Final = 5.0
 WAITING_PROBLEM: Final = "export waits"
-UNKNOWN_PROBLEM: Final = "reset export"
 UNREAD_PROBLEM: Final = "export skips rows"
 
 
@@ -136,15 +135,16 @@ class NewRows:
                 await self._report_waiting(file, outcome)
                 reported = outcome
             await clock.sleep(min(max(waited_s / 10, MIN_CHECK_PAUSE_S), MAX_CHECK_PAUSE_S))
-        for key in (WAITING_PROBLEM, UNKNOWN_PROBLEM):
-            await self._context.problems.end(key)
+        await self._context.problems.end(WAITING_PROBLEM)
         return outcome == "delivered"
 
     async def _report_waiting(self, file: PendingFile, outcome: str) -> None:
         """Reports why the export waits. Only a file that no node knows needs a reset."""
-        current = WAITING_PROBLEM if outcome in ("open", "held") else UNKNOWN_PROBLEM
-        for key in (WAITING_PROBLEM, UNKNOWN_PROBLEM):
-            await self._report(key, "waits for its last file", self._describe(file, outcome) if key == current else "")
+        reason = self._describe(file, outcome)
+        is_unknown = outcome not in ("open", "held")
+        await self._context.problems.report(
+            WAITING_PROBLEM, "degraded", "waits for its last file", reason, needs_reset=is_unknown
+        )
 
     async def _decide_outcome(self, file: PendingFile) -> str:
         """Returns the outcome of the file. An operator can name it, unless the file is still under way."""

@@ -21,6 +21,7 @@ from esb.admin.operation.pauses import resume
 from esb.admin.operation.sources import reset_source
 from esb.clock import VirtualClock
 from esb.config.loader import load
+from esb.engine.ingress.stored_problems import StoredProblems
 from esb.redaction import hide_quoted
 from esb.testing.harness import open_config_harness, write_config
 
@@ -297,8 +298,11 @@ async def test_each_unread_window_of_an_older_checkpoint_is_a_problem_with_its_r
     async with shop.running(WINDOW):
         checkpoint = json.dumps({"window": {"start": shop.start}, "doubts": doubts})
         await shop.bus.bus.services.save_checkpoint("route.r", checkpoint.encode())
+        stored = StoredProblems(shop.bus.bus.store, shop.clock, "route.r", "poll")
+        await stored.report("given up cccc", "degraded", "may lack items", "The command is: esb sources reset r")
     for _ in range(2):
         async with shop.running(WINDOW):
+            assert "The command is" not in await shop.problems()
             days = re.findall(r"Reset the source to period=1970-01-(\d+)", await shop.problems())
             assert sorted(days) == ["01", "02", "04"]
             assert "esb sources reset r --set" in str(await list_problems(shop.control))

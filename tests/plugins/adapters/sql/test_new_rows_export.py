@@ -18,6 +18,7 @@ from support.sql_drivers import MARKS, chosen_database
 from support.waiting import until
 
 from esb.admin.held.dead_letter_commands import discard_held, release_held
+from esb.admin.monitoring.health import list_problems
 from esb.admin.operation.sources import reset_source, run_source
 from esb.config.loader import load
 from esb.engine.routing.component_services import BusServices
@@ -278,6 +279,7 @@ async def test_an_operator_decides_for_a_file_that_no_node_has(
         monkeypatch.setattr(BusServices, "message_status", AsyncMock(return_value=None))
         await wait_for_problem(bus, "no running node has message")
         (uid,) = set(re.findall(r"no running node has message ([\w-]+)", str(await problems(bus))))
+        assert "esb sources reset orders" in str(await list_problems(control(bus)))
         await reset_source(control(bus), {"name": "orders", "values": {answer: uid}})
         await wait_for_end(bus)
     assert marks(db) == marked
