@@ -32,7 +32,6 @@ LAST_WORDS_FILE = "ended-for"
 
 log = logging.getLogger("esb.runtime")
 
-_UNTIL_RESUMED = "Routes and targets are paused until you resume the bus"
 _CONFIRM_CLOCK = "Nothing expires or is deleted for now. If the time is right, accept it"
 BEFORE_ALL = 1.0
 """A time before all others."""
@@ -154,9 +153,8 @@ class Pauses:
         """
         if stored.by == restored_copy.RESTORE_ACTOR:
             self._restored.add((stored.scope, stored.name))
-            self._services.health(
-                "restore", "degraded", f"{stored.reason}. {_UNTIL_RESUMED}", remedies=[RESUME_BUS.of()]
-            )
+            reason = stored.reason + restored_copy.UNTIL_RESUMED
+            self._services.health("restore", "degraded", reason, remedies=[RESUME_BUS.of()])
 
     def _pause_lane(self, lane: Lane, stored: StoredPause | GroupNotice, since: float | None = BEFORE_ALL) -> None:
         """Pauses a lane. The time of a pause before a restart is not known, so that no delivery that waited may expire

@@ -185,7 +185,7 @@ def build_plan(
     can_apply = running.running and not refused
     if moves and not can_apply:
         why = "this change needs a restart" if running.running else "the bus is stopped"
-        raise BadMove("C455", f"--move: {why}. Only esb apply can move waiting deliveries. A start holds them")
+        raise BadMove("C455", f"--move: {why}. Only a live change can move waiting deliveries. A start holds them")
     memory = describe_memory(before, after, register, SystemClock().now(), moved)
     return {
         "running": before.hash,
@@ -322,8 +322,8 @@ def impact_json(impact: Impact, names: Names = NO_NAMES) -> ImpactJson:
     return {**fields, "counts": {kind: impact.counts.get(kind, 0) for kind in IMPACT_WORDS}}
 
 
-def describe_warnings(response: PlanJson) -> Iterator[str]:
-    """The warnings of a plan. Serious ones begin with "! "."""
+def describe_warnings(response: PlanJson, how_to_move: str = "add --move {}=NAME") -> Iterator[str]:
+    """The warnings of a plan. Serious ones begin with "! ". `how_to_move` gets the name of a removed target."""
     if response["refused"]:
         yield "! restart needed: esb cannot make this change while it runs"
     for note in sorted(response["notes"], key=lambda note: not note["is_serious"]):
@@ -333,7 +333,7 @@ def describe_warnings(response: PlanJson) -> Iterator[str]:
         destination = (
             f"they are sent to {item['to']}"
             if item["to"]
-            else (f"they are held. To send them to another target, add --move {item['target']}=NAME")
+            else f"they are held. To send them to another target, {how_to_move.format(item['target'])}"
         )
         waiting = counted(item["waiting"], "delivery waits", "deliveries wait")
         yield f"{waiting} for {item['target']}, which is removed: {destination}"

@@ -32,6 +32,7 @@ lazy from esb.admin.monitoring.bus_status import BusStatus, HeldCounts
 lazy from esb.admin.monitoring.connections import ConnectionStatus
 lazy from esb.admin.monitoring.part_status import TargetStatus
 lazy from esb.admin.serializers import ProblemJson
+lazy from esb.engine.store.restored_copy import UNTIL_RESUMED
 
 Severity = Literal["failing", "attention", "paused"]
 """The severity of an incident. "failing" holds up messages, "attention" waits for a person, "paused" is on purpose."""
@@ -41,8 +42,6 @@ UNSHOWN_PROBLEMS: Final = "notices.problems"
 UNSHOWN_INFORMATION: Final = "notices.information"
 """The components of the information that the status has more notices than it shows."""
 STATE_OF_QUEUE: Final = frozendict({"dead": "dead", "parked": "parked", "quarantine": "quarantined"})
-"""Kinds of components whose name begins with a route's name."""
-_UNTIL_RESUMED: Final = ". Routes and targets are paused until you resume the bus"
 _UNREACHABLE_CODES: Final = frozenset({"D411", "D412", "D413", "D415", "D481"})
 """Codes of failures that hold for a whole server."""
 _SYSTEM_CODES: Final = frozenset({"D414", "D430", "D431", "D432", "D433", "D474", "D475", "D480", "D487"})
@@ -147,7 +146,7 @@ def restore_reasons(status: BusStatus) -> set[str]:
     """The reasons with which a restore has paused routes and targets. Each worker has its own."""
     reasons = {item["reason"] for item in status["problems"] if item["component"] == "restore"}
     reasons |= {item["paused"] for item in status["targets"] if halt_kind(item) == "restore"}
-    return {reason.removesuffix(_UNTIL_RESUMED) for reason in reasons}
+    return {reason.removesuffix(UNTIL_RESUMED) for reason in reasons}
 
 
 def _is_paused_by_bus(target: TargetStatus) -> bool:
@@ -289,7 +288,7 @@ def _of_problems(status: BusStatus) -> Iterator[Incident]:
         reason = problem.get("reason", "")
         name = component_name(component)
         what = f"is {state} {describe_members(problem)}".rstrip()
-        title = f"{name[:1].upper()}{name[1:].replace('.', ' ', 1)} {what}"
+        title = f"{name[:1].upper()}{name[1:].replace('.', ' ', 1)} {what.replace('is degraded', 'needs attention')}"
         line = (
             ""
             if component in paused or reason in restored
@@ -417,11 +416,11 @@ def _of_group(status: BusStatus) -> Iterator[Incident]:
 
 
 def _of_targets_and_routes(status: BusStatus) -> list[Incident]:
-    of_targets = [item for target in status["targets"] for item in list_target_incidents(target, status["problems"])]
+    of_targets = [item for target in status["targets"] for item in _of_target(target, status["problems"])]
     return [*of_targets, *_of_routes(status)]
 
 
-def list_target_incidents(target: TargetStatus, problems: Sequence[ProblemJson] = ()) -> Iterator[Incident]:
+def _of_target(target: TargetStatus, problems: Sequence[ProblemJson]) -> Iterator[Incident]:
     """The incidents of a target's halt, failures and held items. A halt that `problems` report gets no line."""
     name = target["name"]
     halt = target.get("halt")
@@ -471,7 +470,7 @@ def _halt_line(target: TargetStatus, halt: HaltJson, problems: Sequence[ProblemJ
         return f"target.{target['name']} is {halt['why']}{when}. To do: {halt['do']}"
     if halt["kind"] == "restore":
         is_reported = any(item["component"] == "restore" for item in problems)
-        line = f"restore is degraded: {target['paused']}{_UNTIL_RESUMED}"
+        line = f"restore is degraded: {target['paused']}{UNTIL_RESUMED}"
         return "" if is_reported else with_commands(line, [RESUME_BUS.of()])
     is_reported = any(item.get("reason") and halt["why"].endswith(item["reason"]) for item in problems)
     return "" if is_reported else f"target.{target['name']} gets nothing: {halt['why']}"

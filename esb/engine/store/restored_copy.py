@@ -30,6 +30,8 @@ log = logging.getLogger("esb.store")
 
 RESTORE_ACTOR = "restore"
 """The actor of the pauses after a restore."""
+UNTIL_RESUMED = ". Routes and targets are paused until you resume the bus"
+"""Follows the reason of such a pause in the status."""
 _HOME = "home"
 """The file that has the inode numbers of itself and of the store beside it."""
 _LASTING = re.compile("ext[234]|xfs|btrfs|zfs|f2fs|tmpfs")

@@ -119,7 +119,7 @@ def render_plan(
         plan=plan,
         moves=moves,
         move_words=_move_words(moves),
-        warnings=list(describe_warnings(made)) if made else [],
+        warnings=list(describe_warnings(made, "choose it below")) if made else [],
         summary=list(describe_impact(made["impact"])) if made else [],
         impact_words=IMPACT_WORDS,
         max_groups=MAX_SHOWN,

@@ -16,6 +16,7 @@ from esb.admin.request_parsing import parse_kind
 from esb.admin.request_types import HeldListRequest, LastAnswerRequest
 from esb.features.page.formats import format_count
 from esb.features.page.rendering import url
+from esb.features.page.states import without_held_kinds
 from esb.groups import group_pairs
 from esb.remedies import Remedy, first_command
 lazy from esb.admin.monitoring.bus_status import BusStatus
@@ -182,8 +183,8 @@ def _from_incident(incident: Incident, hit: Sequence[RouteStatus]) -> PageProble
         id=f"{incident.component}-{incident.held or incident.severity}",
         severity=incident.severity,
         component=incident.component,
-        title=f"The messages of route {name} have changed" if kind == "drift" else incident.title,
-        reason=reason,
+        title=f"The messages of route {name} have changed" if kind == "drift" else without_held_kinds(incident.title),
+        reason=without_held_kinds(reason),
         since=incident.since,
         routes=hit,
         summary=incident.summary,

@@ -19,7 +19,7 @@ from esb.admin.held.body_editing import readable_text
 from esb.admin.messages.message_words import format_name
 from esb.errors import capitalize
 from esb.features.page import formats
-from esb.features.page.states import name_ending, show_state
+from esb.features.page.states import name_ending, show_state, without_held_kinds
 from esb.hooks import list_features
 from esb.redaction import printable
 
@@ -94,6 +94,7 @@ def _environment() -> jinja2.Environment:
         curve=formats.format_curve,
         show_state=show_state,
         name_ending=name_ending,
+        without_held_kinds=without_held_kinds,
         key_name=format_name,
         split_at_ids=formats.split_at_ids,
         largest=max,

@@ -1,5 +1,6 @@
 """The few states that pages show for the many stored states of messages and deliveries."""
 
+import re
 from typing import Final
 
 from msgspec import Struct
@@ -34,6 +35,7 @@ _ENDINGS: Final = frozendict(
     reply="answered",
     note="noted",
 )
+_KIND_OF_HELD: Final = re.compile(r" \((?:dead|parked|quarantined)\)(?=: \d)")
 
 
 def show_state(stored: str) -> ShownState:
@@ -51,3 +53,8 @@ def name_ending(ending: str) -> str:
     """Says what the end of a case does to a message: "park" becomes "held". A reason behind it stays."""
     kind, space, reason = ending.partition(" ")
     return _ENDINGS.get(kind, kind) + space + reason
+
+
+def without_held_kinds(summary: str) -> str:
+    """Rewrites the stored summary of an alert for the page, which has one word for all held items."""
+    return _KIND_OF_HELD.sub("", summary)

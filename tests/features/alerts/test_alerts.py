@@ -562,7 +562,7 @@ async def test_each_later_failure_is_told_with_route_key_and_code_at_growing_int
         await refuse_bill(bus, 1)
         (opened,) = await bus.check(1)
         mail = compose_mail(convert(opened, Notification), "esb@example.org", ["a@example.org"], "").get_content()
-        assert re.search(r"Cause: 1 dead, route bills, bill 1, payer \*\*\*, target.shop, D\d+ ", mail)
+        assert re.search(r"Cause: 1 dead, route bills, bill 1, target.shop, D\d+ ", mail)
         assert "DE0212" not in json.dumps(opened)
         for number, pause_s in ((2, 0), (3, MINUTE), (4, 2 * MINUTE)):
             await refuse_bill(bus, number)

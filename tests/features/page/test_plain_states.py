@@ -64,7 +64,7 @@ async def test_a_target_fails_only_while_its_newest_attempt_has_failed(tmp_path:
 async def test_an_open_alert_whose_cause_has_ended_is_no_failure(tmp_path: Path, subject: str, is_over: bool) -> None:
     async with open_page_bus(tmp_path, CONFIG, sources=True) as bus:
         status = await (await bus.client.get("/status")).json()
-    alert = dict.fromkeys(("name", "summary", "since", "command", "notified", "alerts", "also"), "")
+    alert = dict.fromkeys(("name", "summary", "since", "command", "page", "notified", "alerts", "also"), "")
     status["alerts"] = [{**alert, "subject": subject, "condition": "down", "severity": "failing", "over": is_over}]
     assert [item.severity for item in list_incidents(status)] == ["attention"]
     del status["alerts"][0]["over"], status["targets"][0]["works"]  # as a node of 0.5.0 answers

@@ -20,6 +20,7 @@ from esb.config.specs.routes import RouteSpec
 from esb.config.specs.targets import TargetSpec
 from esb.config.tools.describe import COMPUTED_FIELDS
 from esb.engine.store.records import DeliveryState, MessageState
+from esb.features.alerts.watcher import AlertWatcher, group_reader
 from esb.features.page.page_part import list_menu_entries
 from esb.features.page.states import show_state
 
@@ -55,7 +56,7 @@ to = ["depot"]
 WITHOUT_DEPOT = re.sub(r"\[target.depot\][^\[]*", "", CONFIG).replace('["depot"]', '["erp"]')
 INNER_WORDS = re.compile(
     r"(?i)\b(dead|parked|park|quarantined?|unmatched|through[ -]now|now-or-edited|ended dropped|(?!order_by)[a-z]+_[a-z_]+)\b"
-    r"|[0-9a-f]{8}-[0-9a-f]{4}|…[0-9a-f]{12}"
+    r"|[0-9a-f]{8}-[0-9a-f]{4}|…[0-9a-f]{12}|degraded|\besb (apply|plan|held|status|trace|waiting|messages)\b| --[a-z]"
 )
 NOT_PROSE = "//*[@data-verbatim or @id='settings' or contains(@class, 'for-shell')] | //dd[../dt='Id'] | //script"
 """Bodies, commands, settings as they are written, and the one place that gives the ID."""
@@ -83,8 +84,12 @@ async def fill_with_each_end(bus: PageBus) -> list[str]:
 
 
 async def read_prose(bus: PageBus, path: str) -> str:
+    return find_prose(await bus.text(path))
+
+
+def find_prose(markup: str) -> str:
     """The words that a person reads or hears on a page."""
-    page = html.fromstring(await bus.text(path))
+    page = html.fromstring(markup)
     for element in page.xpath(NOT_PROSE):
         element.drop_tree()
     return " ".join(" ".join(page.xpath("//text() | //@aria-label")).split())
@@ -112,6 +117,42 @@ async def test_no_page_has_an_inner_word_or_names_an_order_by_its_id(bus: PageBu
         found += [(path, text[max(0, word.start() - 50) : word.end() + 30]) for word in INNER_WORDS.finditer(text)]
     assert found == []
     assert len(held) == 4
+
+
+async def test_no_page_has_an_inner_word_after_an_apply_and_its_rollback(bus: PageBus, tmp_path: Path) -> None:
+    async def submit(path: str) -> str:
+        [form] = html.fromstring(await bus.text(path)).xpath("//main//form[@method='post']")
+        response = await bus.client.post(form.action, data={**dict(form.form_values()), "reason": "test"})
+        return find_prose(await response.text())
+
+    before = bus.harness.bus.config.hash
+    await bus.client.post("/pause", json={"scope": "target", "name": "depot", "reason": "moves"})
+    await order(bus, 1, 100)
+    (tmp_path / "routes.toml").write_text(WITHOUT_DEPOT)
+    texts = [await read_prose(bus, "/ui/config/plan"), await submit("/ui/config/plan")]
+    texts.append(await submit(f"/ui/config/rollback/{before}"))
+    assert bus.harness.bus.config.hash == before
+    bus.harness.bus.services.health("target.erp", "degraded", "one of its servers is away")
+    texts += [await read_prose(bus, path) for path in ("/", "/ui/config", "/ui/alerts")]
+    assert "The files on disk are not in use" in texts[3]
+    assert [word[0] for word in INNER_WORDS.finditer(" ".join(texts))] == []
+    assert "degraded" not in await read_prose(bus, "/ui/system")
+
+
+@pytest.mark.parametrize("path", ["/ui/messages", "/ui/routes/orders"])
+async def test_a_list_of_messages_has_the_whole_reason(bus: PageBus, path: str) -> None:
+    await bus.harness.apply_config(CONFIG.replace("nothing to bill", "nothing to bill, " * 14 + "ask Ann"))
+    await order(bus, 1, 0)
+    assert "ask Ann" in html.fromstring(await bus.text(path)).xpath("string(//*[@id='recent' or @class='card hits'])")
+
+
+async def test_an_alert_for_held_items_does_not_name_their_kind(tmp_path: Path) -> None:
+    async with open_page_bus(tmp_path, CONFIG + "[alert.all]\nheld = 1\nfor = '0'\n") as bus:
+        await fill_with_each_end(bus)
+        await AlertWatcher(bus.harness.bus, group_reader(bus.harness.bus)).check()
+        assert "Target erp has held deliveries: 1" in await read_prose(bus, "/ui/alerts")
+        for path in ("/", "/ui/alerts"):
+            assert not INNER_WORDS.search(await read_prose(bus, path))
 
 
 def test_no_state_is_shown_by_an_inner_word() -> None:
