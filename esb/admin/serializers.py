@@ -193,10 +193,15 @@ class InformationJson(TypedDict):
     reason: Identity[StatusText]
     trouble: NotRequired[str]
     remedies: NotRequired[Remedies]
-    command: NotRequired[str]
     commands: NotRequired[list[str]]
     summary: NotRequired[StatusText]
     seen: NotRequired[Cursors[str]]
+
+
+class ShownInformation(InformationJson):
+    """A fact in the status that needs no action, with the command of its first remedy."""
+
+    command: str
 
 
 class Contacts(TypedDict):

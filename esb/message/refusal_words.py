@@ -12,6 +12,7 @@ from esb.redaction import quoted
 MAX_WORDS_CHARS: Final = 200
 
 _WORDS: Final = re.compile(rf'(?:{EXCERPT_MARK}|{CAUSE_MARK})(?P<words>"[^"]*"?|\*\*\*)')
+_CONSTRAINT: Final = re.compile(r" by its constraint .*", re.DOTALL)
 _MARKUP: Final = re.compile(r"<(style|script)\b.*?(?:</\1>|\Z)|<!\[CDATA\[|\]\]>|<[^<>]*>", re.DOTALL | re.IGNORECASE)
 _JSON_SYNTAX: Final = re.compile(r'"((?:[^"\\]|\\.)*)"?|([:,])|[{}\[\]]')
 _OPENING_QUOTE: Final = re.compile(r"(?<!\w)'")
@@ -47,6 +48,13 @@ def has_words(reason: str) -> bool:
 def without_words(reason: str) -> str:
     """Returns a reason without the quoted response of its target."""
     return _WORDS.sub("", reason)
+
+
+def for_sender(reason: str) -> str:
+    """Returns a reason as the sender of the message may read it: without the response of its target, and without the
+    constraint that a database has named.
+    """
+    return _CONSTRAINT.sub("", without_words(reason))
 
 
 def common_words(reason: str) -> str:

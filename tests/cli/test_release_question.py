@@ -1,5 +1,6 @@
 """At a terminal a release asks before it sends a write again, or a dead letter that would overwrite a newer value."""
 
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -70,7 +71,9 @@ def test_a_replay_asks_before_it_overwrites_a_newer_value(
 ) -> None:
     trial = DeliveryTrial(id="m.x", route="r", target="x", accepted_at=0, failure="400", verdict="passes")
     sent, outcome = [], {"replayed": 1, "had": 0, "failed": [], "open": [], "left": 0}
-    monkeypatch.setattr(planned_commands, "_try_deliveries", lambda *given: ([trial], 0, [], ["overwrites"], NO_NAMES))
+    config = SimpleNamespace(names=NO_NAMES)
+    monkeypatch.setattr(planned_commands, "_try_deliveries", lambda *given: ([trial], 0, [], ["overwrites"], config))
+    monkeypatch.setattr(planned_commands, "count_effects", lambda *given: [])
     monkeypatch.setattr(planned_commands, "call_api", lambda *given, **options: {"targets": [], "seen": ""})
     monkeypatch.setattr(planned_commands, "_send", lambda *given: sent.append(given) or (outcome, {}))
     monkeypatch.setattr(release.os, "isatty", lambda number: True)

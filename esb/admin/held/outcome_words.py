@@ -1,10 +1,14 @@
 """Words for the outcomes of a release or replay. Commands and pages share them."""
 
 from collections import Counter
+from typing import Final
 
 lazy from esb.admin.held.outcome_counts import Counts, OutcomeCounts
 lazy from esb.admin.held.outcome_watch import Outcomes
 lazy from esb.admin.repair.preview_counts import PreviewCounts
+
+SEND_WITH_NEW_ID: Final = "send it anyway, with a new ID"
+"""The advice for a correction that its target may ignore. A terminal names its option instead."""
 
 
 def describe_counts(counts: Counts) -> str:

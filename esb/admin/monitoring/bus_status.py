@@ -11,7 +11,7 @@ from esb.admin.monitoring.outage_starts import FailingPart
 from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
 from esb.admin.monitoring.source_lag import SourceLag, merge_lags
 from esb.admin.monitoring.subscription_lag import SubscriptionLag
-from esb.admin.serializers import InformationJson, ProblemJson
+from esb.admin.serializers import ProblemJson, ShownInformation
 from esb.remedies import Remedies
 
 
@@ -138,7 +138,7 @@ class BusStatus(TypedDict):
     all_problems: NotRequired[list[ShownProblem]]
     states: NotRequired[list[StateJson]]
     failing: NotRequired[list[FailingPart]]
-    information: list[InformationJson]
+    information: list[ShownInformation]
     alerts: list[IncidentJson]
     drafts: list[WaitingDraft]
     totals_balance: bool

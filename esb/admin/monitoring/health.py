@@ -29,7 +29,7 @@ from esb.admin.monitoring.status_part import esb_status
 from esb.admin.monitoring.subscription_lag import overdue_problems
 from esb.admin.operation.backup import backup_problems
 from esb.admin.request_types import NoParameters
-from esb.admin.serializers import InformationJson, ProblemJson
+from esb.admin.serializers import InformationJson, ProblemJson, ShownInformation
 from esb.config.locations import rejection_reason
 from esb.engine.ingress.source_runner import sources_of
 from esb.engine.planner_pool.processes import ProcessPool
@@ -162,18 +162,27 @@ async def list_problems(control: ControlBus) -> list[ProblemJson]:
     return list(map(_with_command, await with_source_notices(control, problems)))
 
 
-def _with_command[Entry: (ProblemJson, InformationJson)](entry: Entry) -> Entry:
-    """Adds the commands of its remedies to an entry of the status. Only an entry with a title has a first one."""
-    remedies = entry.get("remedies", [])
-    if "title" in entry:
-        entry.setdefault("command", first_command(remedies))
-    if others := [item["command"] for item in remedies if item["command"] not in ("", entry.get("command"))]:
+def _with_command(problem: ProblemJson) -> ProblemJson:
+    """Adds the commands of its remedies to a problem. Only a problem with a title has a first one."""
+    if "title" in problem:
+        problem.setdefault("command", first_command(problem.get("remedies", [])))
+    _add_other_commands(problem, problem.get("command", ""))
+    return problem
+
+
+def _show_information(entry: InformationJson) -> ShownInformation:
+    command = first_command(entry.get("remedies", []))
+    _add_other_commands(entry, command)
+    return {**entry, "command": command}
+
+
+def _add_other_commands(entry: ProblemJson | InformationJson, first: str) -> None:
+    if others := [item["command"] for item in entry.get("remedies", []) if item["command"] not in ("", first)]:
         entry["commands"] = others
-        entry.setdefault("summary", entry["reason"])
-    return entry
+        entry["summary"] = entry.get("summary", entry["reason"])
 
 
-async def list_information(control: ControlBus) -> list[InformationJson]:
+async def list_information(control: ControlBus) -> list[ShownInformation]:
     """Collects the entries of the status that need no action, also those of the features."""
     entries = [
         *await notice_information(control),
@@ -185,7 +194,7 @@ async def list_information(control: ControlBus) -> list[InformationJson]:
         *(() if control.bus is None else control.bus.parts[ConcurrencyLimits].list_information()),
         *[item for part in call_hook(esb_status) for item in await part.information(control)],
     ]
-    return list(map(_with_command, entries))
+    return list(map(_show_information, entries))
 
 
 def _reading_problems(control: ControlBus) -> list[ProblemJson]:

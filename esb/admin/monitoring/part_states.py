@@ -176,7 +176,8 @@ def _of_connection(
 ) -> PartState:
     """The state of a connection: by its own pause or outage, else by its worst part, else by its last use."""
     is_off = bool(parts) and all(state.name == "off" for state in parts.values())
-    if not is_off and (own := _of_incidents(incidents)):
+    own = None if is_off else _of_incidents(incidents)
+    if own:
         return own
     worst = min(parts.values(), key=lambda state: state.rank, default=None)
     if worst is not None and worst.name in _OF_SOME_PARTS:

@@ -10,7 +10,7 @@ from esb.errors import counted
 from esb.remedies import SHOW_HELD, first_command, with_commands
 lazy from esb.admin.monitoring.bus_status import BusStatus
 lazy from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
-lazy from esb.admin.serializers import InformationJson
+lazy from esb.admin.serializers import ShownInformation
 
 STATE_OF_KIND = frozendict({"held": "held", **STATE_OF_QUEUE})
 """The state of an item for each kind of held items."""
@@ -44,7 +44,7 @@ def list_information(response: BusStatus, is_unfolded: bool) -> list[str]:
     return lines
 
 
-def _format_note(item: InformationJson) -> str:
+def _format_note(item: ShownInformation) -> str:
     others = [remedy for remedy in item.get("remedies", ()) if remedy["command"] != item["command"]]
     return f"note: {item['title']}: {with_commands(item['reason'], others)} ({item['command']})"
 

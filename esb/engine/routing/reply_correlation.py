@@ -15,7 +15,7 @@ from esb.engine.store.records import AWAITED_KINDS, MessageKind, NewDelivery, Ne
 from esb.engine.store.staged.stages import StageProgress
 from esb.errors import Invalid
 from esb.message.delivery_marks import RESPONSE_ROUTE_KEY
-from esb.message.refusal_words import without_words
+from esb.message.refusal_words import for_sender
 from esb.plugin.remote_steps import Answer, requested_route
 from esb.plugin.targets import Receipt, Reply
 
@@ -46,7 +46,7 @@ def failed_reply(uid: str, state: str, reason: str) -> Reply:
     After any other 5xx senders would repeat the message. The words of a target are left out: they are not for the
     sender."""
     problem = {"type": "urn:esb:D460", "title": "not delivered", "status": 502, "code": "D460"}
-    body = _json({**problem, "id": uid, "state": state, "detail": without_words(reason)[:200]})
+    body = _json({**problem, "id": uid, "state": state, "detail": for_sender(reason)[:200]})
     return Reply(status=502, body=body, media_type="application/problem+json")
 
 
@@ -71,12 +71,12 @@ def refusal_answer(refusal: Invalid) -> Answer:
     title = "the message is refused"
     errors = []
     for error in refusal.errors:
-        fields = {"code": error.code, "message": without_words(error.message)}
+        fields = {"code": error.code, "message": for_sender(error.message)}
         if error.place:
             fields["path"] = error.place
         errors.append(fields)
     problem = {"type": f"urn:esb:{code}", "title": title, "status": status, "code": code}
-    body = _json({**problem, "detail": without_words(str(refusal)), "errors": errors})
+    body = _json({**problem, "detail": for_sender(str(refusal)), "errors": errors})
     return Answer(status=status, body=body, media_type="application/problem+json", reason=title)
 
 

@@ -14,7 +14,6 @@ from esb.admin.operation.topics import list_topics, replay_subscription
 from esb.admin.request_parsing import BadRequest
 from esb.admin.request_types import ReplayEventsRequest, ResetSourceRequest, SeekSourceRequest, TargetAction
 from esb.features.cluster.endpoints import ForgetNodeRequest, forget_node, list_nodes, reclaim_deliveries
-from esb.features.cluster.losses import list_consequences
 from esb.features.counters.endpoints import SetCounterRequest, set_counter
 from esb.features.page.formats import format_count, format_moment
 from esb.features.page.page_request import ActionNotice, PageRequest
@@ -22,6 +21,7 @@ from esb.features.page.parts import done, part_url
 from esb.features.page.rendering import command, url
 from esb.features.page.time_fields import with_offset
 from esb.message.topic_names import topic_matches
+lazy from esb.features.cluster.losses import list_consequences
 
 Answers = Mapping[str, str]
 """The fields of a posted form. `name` is the subject of the decision."""

@@ -40,6 +40,7 @@ from esb.cli.config_files import load_config
 from esb.cli.local_time import read_typed_times
 from esb.cli.message_names import read_names
 from esb.cli.output import CommandError, format_next, print_other_nodes, print_with_next
+from esb.cli.repair.release import format_warnings
 from esb.cli.repair.selection import check_later
 from esb.cli.terminal import print_line, print_lines
 from esb.clock import SystemClock
@@ -405,8 +406,7 @@ def _send(
         started = call_api(config, start_replay, fields, local=False)
         selected = started["selected"]
         later = count_later(started.get("later", 0))
-        for warning in _list_risks(started):
-            print_line(f"! {warning}", err=True)
+        print_lines(format_warnings(_list_risks(started)), err=True)
     had = len(items) - selected - later.get("later", 0)
     if not selected:
         return cast("ReplayJson", {"replayed": 0, "had": had, "failed": [], "open": [], "left": 0}), later
@@ -479,7 +479,7 @@ def _print_counts(response: _Trials) -> None:
     print_lines(describe_effects(response["effects"]))
     if count := response["partly_compared"]:
         print_line(f"! {count} with the same content were made of another message, whose steps could not run again")
-    print_lines(response["warnings"], prefix="! ")
+    print_lines(format_warnings(response["warnings"]))
     if response["counts"].get("elsewhere") and not any(item["failure"] for item in response["deliveries"]):
         print_line("! to bring delivered messages to their present targets: esb messages replay --process-again")
     if response["has_more"]:

@@ -23,6 +23,7 @@ from esb.cli.output import CommandError, print_with_next
 from esb.cli.repair.release import (
     check_failed_items,
     choice_options,
+    format_warnings,
     overwrite_option,
     print_outcomes,
     run_release,
@@ -110,7 +111,7 @@ def _print_result(response: SentAgain) -> None:
     print_lines(["same content as before"] if is_same else response["trial"]["details"], prefix="    ")
     print_lines(map(printable, response["trial"]["address"]), prefix="    ")
     print_lines(describe_effects(response["effects"]))
-    print_lines(response["warnings"], prefix="! ")
+    print_lines(format_warnings(response["warnings"]))
     print_outcomes(response)
     print_lines((f"{item['id']}: {item['reason']}" for item in response.get("held_again", ())), prefix="! ")
     print_lines(summarize_dropped(response.get("dropped", ())), prefix="! ")

@@ -170,7 +170,7 @@ async def test_a_reason_that_fails_does_not_hide_the_refusal() -> None:
         await send(bus, id=1)
         assert (await held(bus))[0]["reason"] == 'answered 400; it said "No\\x1b[2J way"'
         await send(bus, id=2)
-        assert (await held(bus))[0]["reason"] == 'answered 400; it said "a\\u202eb"'
+        assert [group["reason"] for group in await held(bus)][1:] == ['answered 400; it said "a\\u202eb"']
 
 
 @pytest.mark.slow

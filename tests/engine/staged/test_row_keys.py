@@ -106,11 +106,11 @@ async def test_a_list_is_found_by_each_item_until_its_message_is_deleted() -> No
         assert await bus.bus.store.read(lambda db: db.execute("SELECT * FROM keyed").fetchall()) == []
 
 
-async def test_an_edited_row_is_found_by_its_new_key() -> None:
+async def test_an_edited_row_is_found_by_its_new_and_its_old_key() -> None:
     async with open_harness(config(KEYS)) as bus:
         await drop(bus, FAULTY)
         await release(bus, "id,n\n9,6\n")
-        assert (await states(bus, "9"), await states(bus, "2")) == (["done"], [])
+        assert (await states(bus, "9"), await states(bus, "2")) == (["done"], ["done"])
 
 
 async def test_known_rows_are_not_stored_again_however_they_are_written() -> None:

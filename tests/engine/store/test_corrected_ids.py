@@ -16,6 +16,7 @@ from support.waiting import until
 
 from esb.admin.control_bus import create_control_bus
 from esb.admin.held.dead_letter_commands import show_held
+from esb.cli.repair.release import format_warnings
 from esb.features.replay.handlers import preview_replay
 from esb.message.ids import NumberedUids
 from esb.testing.harness import Harness, open_harness
@@ -89,7 +90,8 @@ async def test_a_correction_keeps_the_id_of_an_unknown_outcome_until_a_person_de
         assert await send_edited(bus, name, choice="send-changed") == []
         [warning] = await send_edited(bus, name, CORRECTED)
         assert warning.startswith(name)
-        assert "--send-changed" in warning
+        assert "--send-changed" not in warning  # the page shows it too
+        assert format_warnings([warning])[0].endswith("release it with --send-changed")
         assert await send_edited(bus, name, choice="send-changed") == []
         assert ids(bus, "bank") == [name, name, name, f"{name}.c1"]
 
@@ -127,7 +129,8 @@ async def test_a_replay_warns_of_a_correction_that_keeps_its_id(answer: str, cur
     async with failed_payment(answer) as (bus, name):
         await bus.apply_config(CONFIG.replace("DEM", currency))
         preview = await preview_replay(create_control_bus(bus.bus), {"kind": "dead", "all": True})
-        assert [name in line and "--send-changed" in line for line in preview["repeats"]] == [True] * count
+        lines = format_warnings(preview["repeats"])
+        assert [name in line and "--send-changed" in line for line in lines] == [True] * count
 
 
 async def test_the_page_can_send_a_correction_with_a_new_id_after_a_stored_error(tmp_path: Path) -> None:

@@ -36,7 +36,7 @@ CASES = {
     "contract": Case("broken-rule", "correct", "contract", [{"n": 0}], correction={"n": 1}),
     "no postcode": Case("doubted", "", "zip", [{}]),
     "no field for a case": Case("parked-by-case", "correct", "cases", [{}], correction={"kind": "a"}),
-    "422": Case("rejected", "correct", "shop", [{"status": 422}], correction={"is_right": True}),
+    "422": Case("rejected", "correct", "shop", [{"status": 422}], correction={"status": 422, "is_right": True}),
     "own value after a response": Case(
         "invalid",
         "correct",

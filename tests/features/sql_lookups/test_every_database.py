@@ -19,7 +19,7 @@ from support.sql_drivers import ODBC_MARKS, OWN_MARKS, chosen_database
 from support.waiting import until
 
 from esb.admin.changes.applying import begin
-from esb.admin.changes.target_probe import probe_connection
+from esb.admin.changes.target_probe import ProbeAnswer, probe_connection
 from esb.config.loader import load, load_with_problems
 from esb.engine.bus import open_bus
 from esb.features.sql_lookups import queries
@@ -157,15 +157,14 @@ async def test_an_outage_keeps_the_rows_and_the_probe_shows_it(db: Server, tmp_p
             await begin(bus)
             lookup = bus.config.lookups["products"]
             await until(lambda: "lookup.products" in bus.services.healths)
-            assert await probe_connection(bus, ["lookup.products"], {}) == (
-                True,
-                "connected (tested with lookup.products)",
+            assert await probe_connection(bus, ["lookup.products"], {}) == ProbeAnswer(
+                "works", "connected (tested with lookup.products)"
             )
 
             set_away(True)
             await until(lambda: "The previous rows stay in use" in bus.services.healths["lookup.products"].reason)
             assert lookup.rows["B",]["name"] == "Nut"
-            assert (await probe_connection(bus, ["lookup.products"], {}))[0] is False
+            assert (await probe_connection(bus, ["lookup.products"], {})).verdict == "fails"
 
             set_away(False)
             await asyncio.to_thread(db.run, "UPDATE product SET name = 'Bolt'")
