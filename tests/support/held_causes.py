@@ -67,6 +67,11 @@ to = ["erp"]
 from = { memory = "zip" }
 do = [{ read = "json" }]
 cases = { table = "books.csv", when = { postcode = "body.zip" }, otherwise = "park" }
+[route.kinds]
+from = { memory = "kinds" }
+do = [{ read = "json" }]
+missing = "quarantine"
+cases = [{ when = "body.kind == 'a'", to = ["erp"] }]
 [route.cases]
 from = { memory = "cases" }
 do = [{ read = "json" }]

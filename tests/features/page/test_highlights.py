@@ -35,6 +35,7 @@ CASES = {
     "no JSON": Case("invalid", "correct", "plain", ["{x"], correction={}),
     "contract": Case("broken-rule", "correct", "contract", [{"n": 0}], correction={"n": 1}),
     "no postcode": Case("doubted", "", "zip", [{}]),
+    "required field": Case("failed", "correct", "kinds", [{}], correction={"kind": "a"}),
     "no field for a case": Case("parked-by-case", "correct", "cases", [{}], correction={"kind": "a"}),
     "422": Case("rejected", "correct", "shop", [{"status": 422}], correction={"status": 422, "is_right": True}),
     "own value after a response": Case(
