@@ -23,7 +23,7 @@ from esb.features.replay.again.handlers import preview_again, process_again
 from esb.features.replay.again_pages import AgainSelection, with_refresh
 from esb.features.replay.handlers import show_replay
 
-_QUERY_NAMES: Final = frozendict(table="trials", since="from", until="before")
+_QUERY_NAMES: Final = frozendict(table="trials", since="from", until="before", target="target")
 """The names of a selection's fields in the address. There `since` and `until` are the times that a person types."""
 
 
@@ -53,7 +53,10 @@ async def show_canary(page_request: PageRequest) -> web.Response:
     )
     preview = None
     if trial["owed"] and not is_sending:
-        preview = await _select(select_owed(trial, trial)).render(page_request)
+        fields = dict(select_owed(trial, trial))
+        if page_request.request.query.get("target") and run is None:
+            fields["target"] = page_request.request.query["target"]
+        preview = await _select(fields).render(page_request)
     page = page_request.render(
         "canary/trial.html",
         trial=trial,

@@ -191,6 +191,7 @@ def _from_incident(incident: Incident, hit: Sequence[RouteStatus]) -> PageProble
         remedies=incident.remedies,
         code=incident.code,
         page=page,
+        impact="The messages of the canary" if kind == "canary" else "",
         advice=_CANARY_ADVICE if incident.component == "canary" else "",
     )
 

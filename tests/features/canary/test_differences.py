@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from lxml import html
 from playwright.async_api import Browser, expect
 from support.page_bus import PageBus, check_accessibility, open_page_bus, open_tab, take_screenshots
 from support.users import USERS, bearer
@@ -287,3 +288,17 @@ async def test_the_plan_of_a_draft_says_that_it_undoes_a_promotion(
         draft = await post(page, "/drafts/open")
         await post(page, "/drafts/save", draft=draft["draft"], revision=draft["revision"], text=PLAIN)
         assert UNDOES in await page.text(f"/drafts/plan?draft={draft['draft']}")
+
+
+async def test_the_page_names_what_a_trial_has_left_and_repairs_one_target_alone(tmp_path: Path) -> None:
+    async with open_trial(tmp_path, PLAIN.replace("'one'", "'two'")) as page:
+        await post(page, "/canary/undo")
+        assert len(await list_owed(page)) == 2
+        assert "canary.different" not in html.fromstring(await page.text("/")).text_content()
+
+        [address] = html.fromstring(await page.text("/ui/canary")).xpath("//*[@id='one-target']/a[.='erp']/@href")
+        [form] = html.fromstring(await page.text(address)).xpath("//*[@id='again']//form[@method='post']")
+        await page.client.post(form.action, data={**dict(form.form_values()), "add": "1"})
+        while (await get(page, "/replays"))["replays"][0]["phase"] == "running":
+            await page.harness.advance(1)
+        assert await list_owed(page) == ["3 messages reached archive with other content"]
