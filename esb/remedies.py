@@ -141,6 +141,12 @@ PROCESS_AGAIN: Final = Action(
     "/ui/process-again?group={group}",
     "GET /process-again",
 )
+COMPARE_ROUTE: Final = Action(
+    "Compare the messages",
+    "messages replay --route {name} --process-again --diff",
+    "/ui/process-again?route={name}",
+    "GET /process-again",
+)
 
 ACKNOWLEDGE: Final = Action(
     "Acknowledge",

@@ -13,6 +13,7 @@ from esb.config.names.renames import find_renames, with_later_names
 from esb.config.sections.tables.lookups import read_queries
 from esb.config.specs.access import Grant
 from esb.config.specs.bus import Listener
+from esb.config.specs.checks import Waiver
 from esb.config.specs.routes import ClassRetention, RouteSpec
 from esb.config.tables.database_lookup import DatabaseLookup
 from esb.config.tables.decision import Decision
@@ -361,6 +362,11 @@ def _describe_named_value(item: tuple[str, Any]) -> dict[str, Fact]:
     return {"value": facts.describe_value(value, name)}
 
 
+def _list_waivers(config: Config) -> dict[str, Waiver]:
+    """Each waiver by what it accepts, and where."""
+    return {f"{item.doubt or item.code} at {item.at}": replace(item, place=()) for item in config.waivers}
+
+
 def _with_names(values: Mapping[str, Any]) -> dict[str, tuple[str, Any]]:
     """Each value with its name, because the name decides whether the value is hidden."""
     return {name: (name, value) for name, value in values.items()}
@@ -381,6 +387,7 @@ _KINDS: Final[Mapping[str, tuple[Callable[[Config], Mapping[str, Any]], Callable
     "decision": (lambda config: config.decisions, _describe_decision),
     "topic": (lambda config: config.topics, facts.describe_struct),
     "probe": (lambda config: {item.name: replace(item, place=()) for item in config.probes}, facts.describe_probe),
+    "waiver": (_list_waivers, facts.describe_struct),
     "alert": (lambda config: {name: item.spec for name, item in config.alerts.items()}, facts.describe_struct),
     "notify": (lambda config: config.channels, facts.describe_struct),
     "retry": (lambda config: config.retry, facts.describe_struct),

@@ -24,6 +24,7 @@ from esb.features.drafts.viewing import plan_draft
 from esb.features.page.configuration import (
     describe_refusal,
     offer_held,
+    offer_repair,
     read_plan_form,
     render_plan,
     with_untested_logins,
@@ -153,7 +154,7 @@ async def apply(page_request: PageRequest) -> web.Response:
             url(HOME, seen["draft"], "plan", move=moves), describe_refusal("Not applied", error)
         )
     notice = ActionNotice("ok", f"The file is written, and configuration {response['hash'][:12]} is running.")
-    notice = offer_held(notice, response["back"])
+    notice = await offer_repair(page_request, offer_held(notice, response["back"]))
     notice = await after_change(
         page_request, response["waiting"], notice, update="update" in form, reason=fields["reason"]
     )

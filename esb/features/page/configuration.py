@@ -24,6 +24,7 @@ from esb.admin.changes.config_view import (
     show_config,
     show_config_text,
 )
+from esb.admin.changes.impact_view import ImpactJson
 from esb.admin.changes.impact_words import MAX_SHOWN, describe_impact
 from esb.admin.changes.plan_main import PlanErrors
 from esb.admin.changes.plan_process import SignedPlan
@@ -46,6 +47,7 @@ from esb.features.page.overview import parse_paging
 from esb.features.page.page_request import ActionNotice, PageRequest, Refused
 from esb.features.page.rendering import command, url
 from esb.features.page.waiting_update import after_change
+from esb.remedies import COMPARE_ROUTE, SHOW_ALL_HELD, Remedy
 
 HISTORY_ROWS: Final = 50
 SECTIONS_OF_PAGE: Final = 25
@@ -122,9 +124,40 @@ def render_plan(
         warnings=list(describe_warnings(made, "choose it below")) if made else [],
         summary=list(describe_impact(made["impact"])) if made else [],
         impact_words=IMPACT_WORDS,
+        left_behind=_list_left_behind(made["impact"]) if made else {},
         max_groups=MAX_SHOWN,
         **values,
     )
+
+
+def _list_left_behind(impact: ImpactJson) -> dict[str, list[str]]:
+    """The form fields for `offer_repair`: the routes whose messages would `differ`, and would `pass` instead of fail.
+
+    Only the `targets` of an impact leave out the differences of a canary, which need no repair.
+    """
+    groups = impact["groups"] if impact["targets"] else []
+    return {
+        "differ": sorted({group["route"] for group in groups if group["kind"] in ("elsewhere", "body")}),
+        "pass": sorted({group["route"] for group in groups if group["kind"] == "passes"}),
+    }
+
+
+async def offer_repair(page_request: PageRequest, notice: ActionNotice) -> ActionNotice:
+    """Adds to the notice of an applied plan the ways to the earlier messages, which the change does not reach."""
+    fields = await page_request.form_lists()
+    remarks = [notice.text]
+    remedies = list(notice.remedies)
+    if "differ" in fields:
+        remarks.append("Earlier messages keep their old result. If it was a mistake, compare and process them again.")
+        remedies += map(_compare_route, fields["differ"][:MAX_SHOWN])
+    if "pass" in fields:
+        remarks.append("Held items stay held until you try them again.")
+        remedies.append(SHOW_ALL_HELD.of())
+    return replace(notice, text=" ".join(remarks), remedies=remedies)
+
+
+def _compare_route(route: str) -> Remedy:
+    return {**COMPARE_ROUTE.of(name=route), "label": f"{COMPARE_ROUTE.label} of {route}"}
 
 
 async def read_plan_form(page_request: PageRequest) -> tuple[Mapping[str, str], list[str], SeenPlan]:
@@ -216,7 +249,7 @@ async def _finish_change(
     reason = form.get("reason", "").strip()
     text = f"Configuration {response['table'][:12]} is running; the one before was {response['before'][:12]}."
     notice = ActionNotice("ok", text, f"{line} --update" if update and response["waiting"] else line)
-    notice = offer_held(notice, response["back"])
+    notice = await offer_repair(page_request, offer_held(notice, response["back"]))
     notice = await after_change(page_request, response["waiting"], notice, update=update, reason=reason)
     return page_request.redirect("/ui/config", with_untested_logins(notice, untested))
 
