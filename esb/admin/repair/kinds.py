@@ -19,7 +19,7 @@ class Cause(Enum):
     UNFINISHED = "its processing is not finished"
     RESPONDED = "its sender has had the response"
     WHOLE_LIST = "its rows go as one list: send the file again"
-    HELD = "it is held, and needs a release"
+    HELD = "it is held, and waits for a decision"
     RESENT = "it is held, and a later file may have corrected it"
     ENDED_BY_OTHER = "it was ended because of another message"
     EARLIER = "it arrived before the replaced rows came into force. Select it by its time"

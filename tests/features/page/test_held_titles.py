@@ -156,5 +156,5 @@ async def test_the_preview_of_an_item_that_no_target_gets_promises_no_sending(tm
         await bus.harness.apply_config((tmp_path / "routes.toml").read_text().replace("body.n > 1", "body.n == 'y'"))
         page = await bus.text(f"/ui/held/held/replay?ids={item['id']}")
     assert "passes now" in page
-    assert "no target gets anything" in page
+    assert "No target gets anything" in page
     assert "be sent" not in page
