@@ -118,6 +118,6 @@ async def test_the_status_as_one_file_needs_nothing_else(browser: Browser, tmp_p
     async with open_tab(browser, bus.url) as tab:
         await tab.set_content(result.stdout)
         await expect(tab.locator("article h3")).to_have_text(["The bus is stopped", "Route orders has 1 held item"])
-        await expect(tab.locator("#quarantine")).to_contain_text("not JSON")
+        await expect(tab.locator("#held")).to_contain_text("not JSON")
         await expect(tab.locator("script, link, img, a[href^='/']")).to_have_count(0)
         await take_screenshots(tab, "file")
