@@ -97,6 +97,7 @@ ENDS = {
     "esb library update partner.toml 'contracts/*'": 2,
     "esb new --target": 2,
     "esb apply HASH --probe": 1,
+    "esb apply --probe": 2,
     "esb plan --move": 2,
     "esb messages replay --route ROUTE --target TARGET --config-hash HASH --diff": 1,
     "esb waiting replay erp --through now": 1,

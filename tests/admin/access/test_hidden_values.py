@@ -146,6 +146,7 @@ async def test_no_answer_page_or_log_line_has_a_hidden_value(
         if door.path in ("/tables/review", "/tables/affected", "/tables/process-again"):
             continue  # they need a table's file
         config |= {"table": "route.orders"} if door.path.startswith("/tables") else {}
+        config |= {"setting": "target.erp"} if door.path == "/config/setting" else {}
         config |= {"draft": draft} if door.path.startswith("/drafts/") else {}
         config |= {item.name: "erp" for item in door.parameters if item.name == "target" and item.required}
         for asked in asked_for(door.path, ids):
@@ -275,7 +276,7 @@ async def test_a_body_of_segments_is_withheld_when_fields_are_hidden(body: str) 
         control = ControlBus(bus.bus.config, writable_access(bus.bus.store), bus.bus)
         shown = await show_message(control, asked)
         assert seen_in(json.dumps(shown, default=str)) == []
-        assert "--unmask" in shown["body"]["text"]
+        assert "unmask the message" in shown["body"]["text"]
         assert (await show_message(control, {**asked, "unmask": "a complaint"}))["body"]["text"].endswith(body[-20:])
 
 

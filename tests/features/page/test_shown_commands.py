@@ -12,7 +12,6 @@ from lxml import html
 from support.page_bus import open_page_bus
 from support.plant import FILES, PLANT, send_orders
 
-from esb.admin.access.redactor import WITHHELD
 from esb.cli import esb
 
 pytestmark = pytest.mark.slow
@@ -49,7 +48,7 @@ async def test_the_commands_of_all_linked_pages_are_valid(tmp_path: Path, monkey
     config = PLANT.replace("keys = {", 'bad = "quarantine"\nkeys = {').replace(
         "otherwise = true", 'when = "body.total > 9"'
     )
-    commands = {("esb", *WITHHELD.partition("esb ")[2].partition(" shows")[0].split())}
+    commands: set[tuple[str, ...]] = set()
     async with open_page_bus(tmp_path, config, FILES) as bus:
         bus.harness.targets["erp"].answer("422", "500")
         await send_orders(bus.harness, 2)
