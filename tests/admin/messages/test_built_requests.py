@@ -179,4 +179,4 @@ async def test_a_replay_previews_the_mail_and_waits_for_a_text_that_is_only_plan
         async with open_watched_replanner(planned, bus.registry, bus.clock) as replanner:
             [trial] = await asyncio.to_thread(Planning(planned, bus.registry).try_all, items, replanner, bus.config)
         assert trial.verdict == "untried"
-        assert "esb apply" in trial.details[-1]
+        assert "Apply the configuration first" in trial.details[-1]

@@ -183,7 +183,7 @@ async def test_after_a_kill_the_shown_commands_repair_the_rows_in_encrypted_work
         await until(lambda: len(read_sent()) == 3)
     _, shown = await typed(tmp_path, "status")
     assert ". It affects 2 messages: " in shown
-    replay, acknowledge = re.findall(r"(?:Process again|Acknowledge): esb ([^.]+)", shown)
+    replay, acknowledge = re.findall(r"(?:Process again|Acknowledge): esb ([^.\n]+)", shown)
     write_config(tmp_path, text.replace("timestamp(body.at)", "string(body.at)"), {})
     async with bus.running():
         code, shown = await typed(tmp_path, "status", "--all", "--fail-if-any")
