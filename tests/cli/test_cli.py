@@ -236,7 +236,7 @@ name = "{message.id}"
     assert output.exit_code == 0, output.output
     assert output.output.count("step     set: done") == 1
     assert "2 rows, the first is line 2: to plain" in output.output
-    assert "the first is line 3: quarantined" in output.output
+    assert "the first is line 3: held" in output.output
     assert "line 5 has 2 cells" in output.output
     assert "=> split 4 rows" in output.output
     many = call("explain", "rows", "--input", "-", "-f", shop, text="n\n" + "1\n" * 10_001)

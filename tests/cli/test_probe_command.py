@@ -42,7 +42,9 @@ async def probed(folder: Path, *script: Any, config: str = CONFIG) -> tuple[Any,
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("status", "ok"), [(200, True), (405, True), (501, True), (401, False), (500, False)])
+@pytest.mark.parametrize(
+    ("status", "ok"), [(200, True), (405, True), (500, True), (501, True), (401, False), (503, False)]
+)
 async def test_the_http_status_decides_the_result_of_a_probe(status: int, ok: bool, tmp_path: Path) -> None:
     result, [seen] = await probed(tmp_path, answer(status))
     assert (result["ok"], str(status) in result["said"]) == (ok, True)
