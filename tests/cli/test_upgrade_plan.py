@@ -463,7 +463,7 @@ async def test_a_parked_message_that_would_be_quarantined_is_a_difference(tmp_pa
     assert (await asyncio.to_thread(shop.impact))["same"] == 1
     shop.edit(("== 7", "== true"))
     [(_, effect)] = effects(await asyncio.to_thread(shop.impact))
-    assert "quarantined" in effect
+    assert effect.startswith("fail and be held (M770 ")
 
 
 ENCRYPTED = """

@@ -172,8 +172,9 @@ def test_an_option_that_does_not_go_with_delivered_is_reported(shop: Shop, optio
 def test_a_repeat_of_delivered_items_shows_its_effect_first(shop: Shop) -> None:
     (name,) = shop.dead(18)
     shop.call("held", "replay", name, "--through", shop.mend())
+    taken = len(shop.erp.taken)
     output = shop.call("held", "replay", name, "--delivered", "--diff")
-    assert ("! 1 to " in output.stdout, len(shop.erp.taken)) == (True, 1)
+    assert ("! 1 to " in output.stdout, len(shop.erp.taken)) == (True, taken)
     assert "added a second time" in shop.call("held", "replay", name, "--delivered").stderr
 
 
