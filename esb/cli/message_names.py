@@ -8,7 +8,7 @@ from typing import Any
 import click
 from msgspec import Struct
 
-from esb.admin.changes.impact_words import MAX_SHOWN, describe_impact
+from esb.admin.changes.impact_words import MAX_SHOWN, describe_impact, with_condition
 from esb.admin.endpoints.declarations import Handler
 from esb.admin.messages.message_words import MAX_QUERY_CHARS, batch_ids, format_name, single_hit
 from esb.cli.client import call_api
@@ -106,7 +106,7 @@ def print_impact(impact: ImpactJson, *, with_names: bool = True) -> None:
     uids = [uid for group in groups[:MAX_SHOWN] for uid in group["examples"]]
     names = read_names(typed_file(), uids if with_names else (), always=True)
     for group in groups[:MAX_SHOWN]:
-        effect = printable(group["effect"] or f"change: {group['what']}")
+        effect = printable(with_condition(group["effect"], group) if group["effect"] else f"change: {group['what']}")
         print_line(f"route {group['route']} ({group['owner']}): {counted(group['count'], 'message')} would {effect}")
         print_lines(group["details"], prefix="    ")
         examples = dict.fromkeys(names.known.get(uid, uid) for uid in group["examples"])

@@ -32,8 +32,8 @@ async def with_canary(
     tried, changed_by_canary = await compare_stores(stores, last, *sides, canary.routes, canary.files)
     further = len(changed_by_canary.keys() - changed.keys())
     kinds = (kind for uid, found in changed_by_canary.items() for kind in found - changed.get(uid, frozenset()))
-    condition = f", if the canary gets them ({canary.share})"
-    groups = [replace(group, what=group.what + condition, effect=group.effect + condition) for group in tried.groups]
+    condition = f"if the canary gets them ({canary.share})"
+    groups = [replace(group, what=f"{group.what}, {condition}", condition=condition) for group in tried.groups]
     return replace(
         impact,
         same=max(0, min(impact.same - further, tried.same)),

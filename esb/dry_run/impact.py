@@ -82,6 +82,8 @@ class DifferenceGroup(Struct):
     fields: tuple[str, ...] = ()
     trouble: str = ""
     """The effect without the reason of a message. It is empty in the same results."""
+    condition: str = ""
+    """When the effect occurs, such as "if the canary gets them (50%)"; "" if always."""
 
 
 class TargetImpact(Struct):

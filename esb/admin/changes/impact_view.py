@@ -30,6 +30,7 @@ class DifferenceGroupJson(TypedDict):
     effect: str
     fields: Sequence[str]
     trouble: str
+    condition: str
 
 
 class TargetImpactJson(TypedDict):

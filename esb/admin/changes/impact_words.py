@@ -15,9 +15,15 @@ def count_tested(count: int, impact: ImpactJson) -> str:
     return "the last message" if impact["looked"] == 1 else f"{count or 'none'} of the last {impact['looked']} messages"
 
 
-def describe_fields(group: DifferenceGroupJson) -> str:
-    """Says " in plant, price" after a difference of content; "" when no field is known."""
-    return f" in {', '.join(fields)}" if (fields := group.get("fields")) else ""
+def describe_effect(group: DifferenceGroupJson) -> str:
+    """Says what the messages of a group would do, in which fields they would differ, and under which condition."""
+    fields = f" in {', '.join(group['fields'])}" if group.get("fields") else ""
+    return with_condition(group["effect"] + fields, group)
+
+
+def with_condition(effect: str, group: DifferenceGroupJson) -> str:
+    """Ends the words for the effect of a group with its condition, if it has one."""
+    return ", ".join(filter(None, (effect, group.get("condition"))))
 
 
 def _describe_targets(impact: ImpactJson) -> Iterator[str]:

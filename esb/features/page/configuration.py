@@ -25,7 +25,7 @@ from esb.admin.changes.config_view import (
     show_config_text,
 )
 from esb.admin.changes.impact_view import ImpactJson
-from esb.admin.changes.impact_words import MAX_SHOWN, describe_impact
+from esb.admin.changes.impact_words import MAX_SHOWN, describe_effect, describe_impact
 from esb.admin.changes.plan_main import PlanErrors
 from esb.admin.changes.plan_process import SignedPlan
 from esb.admin.changes.setting_places import SettingRequest, find_setting
@@ -124,6 +124,7 @@ def render_plan(
         warnings=list(describe_warnings(made, "choose it below")) if made else [],
         summary=list(describe_impact(made["impact"])) if made else [],
         impact_words=IMPACT_WORDS,
+        describe_effect=describe_effect,
         left_behind=_list_left_behind(made["impact"]) if made else {},
         max_groups=MAX_SHOWN,
         **values,

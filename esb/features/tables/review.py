@@ -9,7 +9,7 @@ from typing import Final
 from esb.admin.api.name_fields import translate_names
 from esb.admin.changes.config_plan import DEFAULT_LAST, count_waiting, impact_json
 from esb.admin.changes.impact_view import ImpactJson, hide_in_impact
-from esb.admin.changes.impact_words import MAX_SHOWN, count_tested, describe_fields, describe_impact
+from esb.admin.changes.impact_words import MAX_SHOWN, count_tested, describe_effect, describe_impact
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints.declarations import get
 from esb.admin.messages.message_names import name_messages
@@ -165,7 +165,7 @@ async def _add_effects(
             names |= await name_messages(ControlBus(bus.config, access, None), ids)
     review["effects"] = [
         {
-            "text": f"{count_tested(group['count'], impact)} would {group['effect']}{describe_fields(group)}"
+            "text": f"{count_tested(group['count'], impact)} would {describe_effect(group)}"
             + f" (route {group['route']})" * (len(routes) > 1),
             "kind": group["kind"],
             "count": group["count"],

@@ -8,6 +8,7 @@ import pytest
 from support.page_bus import PageBus, open_page_bus
 
 from esb.admin.changes.applying import reload
+from esb.admin.changes.impact_words import describe_effect
 from esb.admin.changes.plan_main import PlanJob, make_plan
 from esb.cli.monitoring.status import _print_status
 
@@ -46,7 +47,8 @@ async def test_the_plan_counts_the_messages_that_the_canary_would_change(tmp_pat
         impact = (await plan(page, with_canary()))["impact"]
         assert (impact["same"], impact["changed"], impact["counts"]["body"]) == (2, 2, 2)
         (group,) = impact["groups"]
-        assert ("if the canary gets them (50%)" in group["effect"], "south" in group["details"][0]) == (True, True)
+        assert describe_effect(group).endswith(f" in {group['fields'][0]}, if the canary gets them (50%)")
+        assert "south" in group["details"][0]
 
         both = (await plan(page, with_canary().replace("north", "east")))["impact"]
         assert (both["same"], both["changed"], both["counts"]["body"]) == (0, 4, 4)
