@@ -72,11 +72,6 @@ class AgainSelection(Struct, frozen=True, kw_only=True):
         return DECLARATIONS[self.starter].path
 
     @property
-    def takes_target(self) -> bool:
-        """Whether its address can be narrowed to one target."""
-        return self.previewer is preview_again
-
-    @property
     def _has_one_cause(self) -> bool:
         """Whether the selection itself says what is to be repaired: single messages, or those of a canary."""
         return "ids" in self.fields or (self.previewer is preview_again and "table" in self.fields)

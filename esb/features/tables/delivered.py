@@ -65,6 +65,7 @@ async def preview_after_change(control: ControlBus, request: AfterChangeRequest)
     Sends nothing.
     """
     table = await open_table(control, request, request["table"])
+    await control.check_known("target", request.get("target"))
     since = await _find_start(control, table, request)
     async with _open_change(control, table, request["change"], since) as change:
         preview = await find_differences(control, request, change)
@@ -78,5 +79,6 @@ async def process_after_change(control: ControlBus, request: ProcessAfterChangeR
     """Starts a replay that sends the deliveries which a change of a table makes different or adds."""
     table = await open_for_action(control, request)
     request = {**request, "actor": actor_of(request), "reason": request.get("reason") or f"{table.name} was changed"}
+    await control.check_known("target", request.get("target"))
     since = await _find_start(control, table, request)
     return await start_again(control, request, partial(_open_change, control, table, request["change"], since))

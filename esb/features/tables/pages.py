@@ -226,14 +226,16 @@ def _includes_earlier(page_request: PageRequest) -> bool:
 
 
 def _select_messages(page_request: PageRequest, change: str) -> AgainSelection:
+    target = page_request.request.query.get("target")
+    narrowed = {"target": target} if target else {}
+    period = "earlier" if _includes_earlier(page_request) else "mistake"
     return AgainSelection(
         previewer=preview_after_change,
         starter=process_after_change,
-        fields={"table": table_of(page_request), "change": change, "earlier": "1"},  # the page shows and gives the time
+        # The page shows and gives the time.
+        fields={"table": table_of(page_request), "change": change, "earlier": "1", **narrowed},
         address=table_url(page_request, "messages"),
-        query={"change": change, "earlier": "1"}
-        if _includes_earlier(page_request)
-        else {"change": change, "mistake": "1"},
+        query={"change": change, period: "1", **narrowed},
     )
 
 

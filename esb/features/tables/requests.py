@@ -162,9 +162,13 @@ class IncludingEarlier(TypedDict, total=False):
 class AfterChangeRequest(ChangeRequest, ListingAgain, IncludingEarlier):
     """A request to preview which deliveries a change makes different or adds."""
 
+    target: NotRequired[str]
+
 
 class ProcessAfterChangeRequest(ChangeRequest, ResendChanged, IncludingEarlier):
     """A request to send the deliveries that a change makes different or adds."""
+
+    target: NotRequired[str]
 
 
 class MissingRequest(ActingUser, Withholding, total=False):

@@ -122,3 +122,17 @@ async def test_an_editor_sees_how_the_replay_of_a_change_ends(tables: TableBus, 
     assert ">Refresh<" not in page
     await tables.change(code="K", plant="Hof")
     assert "The replay" not in await read(tables, after)
+
+
+async def test_after_a_change_one_target_can_be_repaired_alone(tables: TableBus) -> None:
+    await tables.change("partners.csv", key="b", to="wms", map="order")
+    await tables.order(1)
+    await tables.order(2, partner="b")
+    await tables.change(code="B", plant="Ulm", size="2")
+    page = html.fromstring(await read(tables, "/ui/tables/plants.csv/messages?earlier=1&mistake=1"))
+    [address] = page.xpath("//*[@id='one-target']/a[.='erp']/@href")
+    await sign_in(tables.client, "", "edda")
+    [form] = html.fromstring(await (await tables.client.get(address)).text()).xpath("//form[.//*[@name='again']]")
+    await tables.client.post(form.action, data={**dict(form.form_values()), "add": "1"}, raise_for_status=True)
+    await tables.harness.advance(5)
+    assert (tables.sent(), len(tables.harness.targets["wms"].bodies)) == (["Bonn", "Ulm"], 1)
