@@ -331,9 +331,11 @@ async def log_in(options: SftpOptions, context: Context) -> Login:
     except asyncssh.PermissionDenied as error:
         raise Unauthorized(f'{address.server} refuses the login of "{address.user}"') from error
     except asyncssh.Error as error:
-        is_old = isinstance(error, asyncssh.KeyExchangeFailed) and not options.legacy
-        hint = ". If the server has only old algorithms, write legacy = true" if is_old else ""
-        raise Unavailable(f"no SFTP with {address.server}: {describe(error)[:200]}{hint}") from error
+        text = f"no SFTP with {address.server}: {describe(error)[:200]}"
+        if isinstance(error, asyncssh.KeyExchangeFailed) and not options.legacy:
+            hint = "If the server has only old algorithms, write legacy = true"
+            raise Unavailable(f"{text}. {hint}", code="D413") from error
+        raise Unavailable(text) from error
     except OSError as error:
         raise unreachable(error, address.server, options.connect, host=address.host) from error
     return SftpSession(connection, client, home, float(options.answer_timeout))

@@ -258,7 +258,8 @@ async def test_old_algorithms_are_used_only_by_choice(tmp_path: Path, offer: dic
     (tmp_path / "a").write_bytes(REPORT)
     async with sftp_server(tmp_path, **offer) as server:
         async with Polled().reading(server) as got:
-            assert "write legacy = true" in await got.poll()
+            failure = await got.poll()
+            assert "write legacy = true" in failure and "D413" in failure
         async with Polled().reading(server, legacy=True, host_key="SHA256:" + "A" * 43) as got:
             assert "D474" in await got.poll()
         async with Polled().reading(server, legacy=True) as got:
