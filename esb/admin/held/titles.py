@@ -83,7 +83,7 @@ def make_title(fault: HeldFault, stored_reason: str, redact: Callable[[str], str
         return "The code of a plugin has failed on this message"
     message = redact(fault.message)
     if message and message in reason:
-        return _describe_error(fault.code, redact(fault.place), message)
+        return describe_error(fault.code, redact(fault.place), message)
     if fault.missing and fault.missing[0] in reason:
         return f"The field {_name_field(fault.missing[0])} has no value, so the route cannot choose a target"
     return capitalize(_first_statement(reason) if fault.code else reason) or "It is held without a reason"
@@ -120,7 +120,7 @@ def _describe_delivery(hold: str, statement: str) -> str:
     return _describe_lack(statement) or capitalize(statement)
 
 
-def _describe_error(code: str, place: str, message: str) -> str:
+def describe_error(code: str, place: str, message: str) -> str:
     """Words an error in planning. It names the field of the message, and not the path of an expression."""
     statement = _first_statement(message.removeprefix(f"{place}: "))
     if code.startswith(_DECODE_CODES):

@@ -6,8 +6,10 @@ from collections.abc import Iterable, Mapping, Sequence
 from itertools import batched
 from typing import Any, Final
 
+from esb.config.contracts.waivers import split_doubt_rule
 from esb.errors import counted
 from esb.message.csv.joined_rows import name_row
+from esb.message.doubt_names import is_doubt_name
 from esb.redaction import one_line, printable
 lazy from esb.admin.held.release_preview import ReleasePreview, WriteJson
 lazy from esb.admin.messages.message_view import DecidedCase, MessageDetails, MessageEdit
@@ -71,6 +73,16 @@ def format_action(action: MessageEdit) -> str:
     """An event in the repair of a message, such as "released by ada"."""
     verb = _ACTION_VERBS[action["what"]]
     return f"{verb} by {action['by']}" if action["by"] else verb
+
+
+def describe_reason(what: str, why: str) -> str:
+    """Words the recorded reason of an action. That of a waiver begins with the rules, which name places."""
+    rules, _, reason = why.partition(": ")
+    doubts = [split_doubt_rule(rule) for rule in rules.split(", ")]
+    if what != "waive" or not all(place and is_doubt_name(doubt) for doubt, place in doubts):
+        return why
+    names = dict.fromkeys(f'"{doubt.replace("-", " ")}"' for doubt, _ in doubts)
+    return f"Despite the doubt {' and '.join(names)}: {reason}"
 
 
 def list_repairs(actions: Sequence[MessageEdit]) -> list[MessageEdit]:

@@ -33,8 +33,8 @@ from esb.engine.routing.plan_context import decode_decisions
 from esb.engine.store.config_changes import read_history
 from esb.engine.store.journeys import Journey, read_journey
 from esb.engine.store.outbox import engine_queries
-from esb.engine.store.outbox.rows import DECODE_ERRORS, unpack_values
-from esb.engine.store.records import DECIDED_BY_KEY
+from esb.engine.store.outbox.rows import DECODE_ERRORS
+from esb.engine.store.staged.continuation import read_deciding_config
 from esb.errors import ConfigError, EsbError
 from esb.expressions.evaluation_trace import LeafResult
 from esb.hooks import call_hook, hook_spec
@@ -207,7 +207,7 @@ class PastConfigs(Struct, frozen=True):
             return ()
         if not (decisions.cases or decisions.missing or decisions.step == "cases"):
             return ()
-        key = unpack_values(journey.trace).get(DECIDED_BY_KEY, journey.config_hash), journey.message.route
+        key = read_deciding_config(journey.trace, journey.config_hash), journey.message.route
         past = await self._find_cases(key)
         if past.router is None:
             return ()

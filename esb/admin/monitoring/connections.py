@@ -46,6 +46,7 @@ class ConnectionStatus(TypedDict):
     is_only_row: NotRequired[bool]
     """It is a row whose template makes no connection. It has no `parts`."""
     paused: NotRequired[str]
+    paused_by: NotRequired[str]
     paused_since: NotRequired[Earliest[str | None]]
     paused_until: NotRequired[Latest[str | None]]
     last_success: NotRequired[Latest[str | None]]
@@ -99,11 +100,13 @@ async def read_connection_states(control: ControlBus) -> list[ConnectionStatus]:
         item["last_success"] = max((at for part, at in successes if part in parts), default=None)
         item["is_in_use"] = not in_use.isdisjoint(parts)
         item["paused"] = ""
+        item["paused_by"] = ""
         item["paused_since"] = None
         item["paused_until"] = None
         pause = pauses.get(item["name"])
         if pause is not None and (pause.until is None or pause.until > control.current_time):
             item["paused"] = pause.reason
+            item["paused_by"] = pause.by
             item["paused_since"] = format_time(pause_starts[pause.name]) if pause.name in pause_starts else None
             item["paused_until"] = None if pause.until is None else format_time(pause.until)
     return connections

@@ -17,6 +17,7 @@ from esb.engine.store.outbox.rows import HAS_RECIPIENTS, marking_damage, unpack_
 from esb.engine.store.parts.registry import rows_of
 from esb.engine.store.sqlite.selects import Columns
 from esb.engine.store.sqlite.uid_index import find_row
+from esb.engine.store.staged import inherited
 from esb.groups import group_by
 from esb.message.csv.joined_rows import UNSTORED_KEY
 
@@ -200,8 +201,13 @@ def _state_of_delivery(delivery: Any) -> OutcomeState:
     return "waiting" if delivery.first_in_line in _HELD_DELIVERY else "sending"
 
 
-def read_traces(db: sqlite3.Connection, rows: Sequence[int]) -> dict[int, bytes]:
-    """Reads the stored decisions of these messages, by row. Damaged ones count as none."""
-    query = "SELECT id, trace FROM message WHERE id IN (SELECT value FROM json_each(?))"
+def read_traces(db: sqlite3.Connection, rows: Sequence[int]) -> dict[int, tuple[bytes, str]]:
+    """Reads the stored decisions of these messages and the configuration that has accepted each, by row.
+
+    Damaged decisions count as none.
+    """
+    query = (
+        f"SELECT m.id, m.trace, {inherited.CONFIG_HASH} FROM message m WHERE m.id IN (SELECT value FROM json_each(?))"
+    )
     found = marking_damage(db.execute(query, (json.dumps(rows),)), instead=b"")
-    return {row: trace or b"" for row, trace in found.fetchall()}
+    return {row: (trace or b"", config_hash) for row, trace, config_hash in found.fetchall()}

@@ -15,6 +15,7 @@ from esb.features.page.overview import read_overview
 from esb.features.page.page_part import list_parts
 from esb.features.page.page_request import PageRequest, RenderedSection
 from esb.features.page.parts import pause_part, probe_part, resume_part
+from esb.features.page.problems import list_pausers
 from esb.message.source_names import route_of_source
 
 SHOWN_ACKS: Final = 20
@@ -52,6 +53,7 @@ async def show_connection(page_request: PageRequest, **shown: Any) -> web.Respon
         acks=[item for row in targets for item in await _read_acks(page_request, row.name)],
         certificates=await _read_certificates(page_request, connection["name"]),
         pauses=_list_pauses(connection, overview.status),
+        paused_by=_name_pausers(connection, overview.status),
         row_sections=await _read_row(page_request, connection),
         **shown,
     )
@@ -60,6 +62,12 @@ async def show_connection(page_request: PageRequest, **shown: Any) -> web.Respon
 def _find_connection(page_request: PageRequest, status: BusStatus) -> ConnectionStatus:
     connections = {item["name"]: item for item in status["named_connections"]}
     return connections[check_name("connection", page_request.request.match_info["name"], connections)]
+
+
+def _name_pausers(connection: ConnectionStatus, status: BusStatus) -> str:
+    pausers = list_pausers(status)
+    names = (pausers.get(f"{scope}.{connection['name']}") for scope in _list_pauses(connection, status))
+    return ", ".join(dict.fromkeys(filter(None, names)))
 
 
 def _list_pauses(connection: ConnectionStatus, status: BusStatus) -> dict[PauseScope, str]:

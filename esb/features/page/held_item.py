@@ -12,6 +12,7 @@ from esb.admin.held.body_editing import MAX_EDITED_BYTES, decode_body, fingerpri
 from esb.admin.held.dead_letter_commands import Edited, edit_held, fix_held, show_held
 from esb.admin.held.dead_letter_details import HeldDetails
 from esb.admin.held.row_editing import BadRow, find_bad_row
+from esb.admin.held.titles import describe_error
 from esb.admin.held.wrong_values import WrongValue, find_wrong_value
 from esb.admin.request_parsing import BadRequest, parse_kind
 from esb.admin.request_types import EditRequest, FixRequest, HeldDetailsRequest, UnmaskFields
@@ -186,7 +187,7 @@ async def _render(
         row=row,
         fields=row.list_fields(errors, letter.get("failing_paths", ())) if letter and row else None,
         wrong_value=_locate_error(letter, editor.text, errors[0]) if letter and errors else None,
-        fault=errors[0]["message"] if errors else "",
+        fault=describe_error(errors[0]["code"], errors[0].get("place", ""), errors[0]["message"]) if errors else "",
         offer=offer,
         is_unmasked=bool(unmasking),
         sections=await read_held_notices(page_request, letter["message"]) if letter else [],

@@ -23,6 +23,7 @@ from esb.admin.messages.step_view import MAX_BODY_CHARS, MessageExplanation
 from esb.admin.monitoring.status import read_status
 from esb.admin.request_types import ExplainRequest, MessageRequest, SearchRequest, TraceRequest, UnmaskFields
 from esb.admin.store.message_queries import QUEUE_OF_STATE
+from esb.config.contracts.waivers import WAIVED_KEY
 from esb.features.page.held_offers import offer_messages
 from esb.features.page.page_part import list_parts, read_held_notices
 from esb.features.page.page_request import ActionNotice, PageRequest, Refused
@@ -138,6 +139,7 @@ async def _render(page_request: PageRequest, unmask: UnmaskFields) -> web.Respon
         offers=await offer_messages(page_request, [item["id"] for item in (message, *followers) if _has_held(item)]),
         rows=format_rows(message),
         events=list_events(journeys),
+        source={name: value for name, value in message["source"].items() if name != WAIVED_KEY},
         explained=explained,
         why_not=why_not,
         may_rerun=may_rerun,

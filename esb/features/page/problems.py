@@ -9,11 +9,12 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.admin.monitoring.incidents import SEVERITIES, Incident, list_incidents, route_of
+from esb.admin.monitoring.incidents import SEVERITIES, Incident, halt_kind, list_incidents, route_of
 from esb.admin.monitoring.part_states import list_affected_routes
 from esb.admin.monitoring.route_links import RouteLinks
 from esb.admin.request_parsing import parse_kind
 from esb.admin.request_types import HeldListRequest, LastAnswerRequest
+from esb.errors import Unauthorized
 from esb.features.page.formats import format_count
 from esb.features.page.rendering import url
 from esb.features.page.states import without_held_kinds
@@ -25,6 +26,9 @@ lazy from esb.admin.serializers import GroupJson
 
 _HELD_ADVICE: Final = "Correct the cause and try again, or discard {them}. Nothing is sent until you decide."
 _RETRY_ADVICE: Final = "Check the target. Its deliveries are retried, and go out when it works again."
+_LOGIN_ADVICE: Final = (
+    "Check the login: the target has refused it. Its deliveries are retried, and further refusals pause the target."
+)
 _CONNECTION_ADVICE: Final = (
     "Check that system. When it works again, each source and target continues with its next attempt."
 )
@@ -73,6 +77,7 @@ class PageProblem(Struct, frozen=True, kw_only=True):
     held: Mapping[str, int] = {}
     code: str = ""
     summary: str = ""
+    paused_by: str = ""
 
     @property
     def page_reason(self) -> str:
@@ -99,10 +104,13 @@ def list_problems(status: BusStatus, held: Mapping[str, Sequence[GroupJson]]) ->
     links = RouteLinks(status["routes"])
     groups = _groups_by_component(held)
     partners = {item["name"] for item in status.get("named_connections", ()) if item.get("is_row")}
+    pausers = list_pausers(status)
     problems: list[PageProblem] = []
     with_held = set()
     for incident in list_incidents(status):
         problem = _from_incident(incident, list_affected_routes(incident, links))
+        if incident.severity == "paused":
+            problem = replace(problem, paused_by=pausers.get(incident.component, ""))
         if incident.held and incident.component in groups:
             if incident.component in with_held:
                 continue
@@ -114,6 +122,17 @@ def list_problems(status: BusStatus, held: Mapping[str, Sequence[GroupJson]]) ->
             problem = _with_parts(problem, incident.parts, targets)
         problems.append(_with_partner_page(problem, partners))
     return sorted(_with_unique_ids(problems), key=lambda item: (SEVERITIES.index(item.severity), -item.messages))
+
+
+def list_pausers(status: BusStatus) -> dict[str, str]:
+    """Returns who has paused each route, target and connection, by its component. It is "" where nobody is known."""
+    pausers = {f"route.{item['name']}": item.get("paused_by", "") for item in status["routes"]}
+    for target in status["targets"]:
+        if halt_kind(target) == "person":
+            pausers[f"target.{target['name']}"] = target.get("paused_by", "")
+    for connection in status.get("named_connections", ()):
+        pausers[f"connection.{connection['name']}"] = connection.get("paused_by", "")
+    return pausers
 
 
 def list_notes(status: BusStatus) -> list[PageProblem]:
@@ -222,7 +241,8 @@ def _with_target(problem: PageProblem, target: TargetStatus) -> PageProblem:
         is_of_retries = problem.severity == "failing" or problem.reason == target.get("failing")
         is_explained = bool(target.get("failing")) and is_of_retries
         attempts["retried"] = "1"
-        advice = _RETRY_ADVICE if target.get("failing") and not target.get("works") else ""
+        check = _LOGIN_ADVICE if target.get("code") == Unauthorized.code else _RETRY_ADVICE
+        advice = check if target.get("failing") and not target.get("works") else ""
     return replace(
         problem,
         advice=advice,

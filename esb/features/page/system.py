@@ -6,7 +6,9 @@ from typing import Any, Final
 
 from aiohttp import web
 
+from esb.admin.access.payload_audit import EXAMPLES_ACTION, MAX_NAMED_IDS, VIEW_ACTION
 from esb.admin.changes.config_versions import list_versions
+from esb.admin.messages.message_words import describe_reason
 from esb.admin.monitoring import system_view
 from esb.admin.monitoring.journal import ActionJson, list_actions
 from esb.admin.monitoring.recent_log import MAX_LINES, list_log_lines
@@ -58,6 +60,18 @@ def describe_object(text: str) -> tuple[str, str]:
     return text, url("/ui/messages", found[0]) if len(found) == 1 else ""
 
 
+def _describe_row(row: FoldedAction) -> dict[str, object]:
+    """Adds the words for the page. The IDs that a view of payloads lists are folded under their number."""
+    is_view = row["what"] in (VIEW_ACTION, EXAMPLES_ACTION)
+    return {
+        **row,
+        "shown": describe_object(row["object"]),
+        "why": describe_reason(row["what"], row["why"]),
+        "viewed": len(set(UID_PATTERN.findall(row["object"]))) if is_view else 0,
+        "is_cut": is_view and len(UID_PATTERN.findall(row["object"])) >= MAX_NAMED_IDS,
+    }
+
+
 async def show_audit(page_request: PageRequest) -> web.Response:
     """Shows one page of the audit log, filtered by the fields in the address."""
     query = page_request.request.query
@@ -75,7 +89,7 @@ async def show_audit(page_request: PageRequest) -> web.Response:
     return page_request.render(
         "audit.html",
         found=found,
-        rows=[{**row, "shown": describe_object(row["object"])} for row in fold_repeats(actions)],
+        rows=list(map(_describe_row, fold_repeats(actions))),
         typed=typed,
         older=older,
         is_first=not before,

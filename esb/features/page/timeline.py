@@ -12,6 +12,7 @@ from esb.admin.messages.message_trace import MAX_MESSAGES, Trace, TracedMessage,
 from esb.admin.messages.message_view import DeliveryDetails, MessageEdit
 from esb.admin.messages.message_words import (
     MADE_WORDS,
+    describe_reason,
     format_action,
     format_case,
     format_failure,
@@ -90,7 +91,7 @@ def _action_event(action: MessageEdit, place: Mapping[str, str]) -> TimelineEven
         at=to_seconds(action["at"]),
         tone="attention" if action["what"] == "hold" else "info",
         title=capitalize(format_action(action)),
-        detail=action["why"],
+        detail=describe_reason(action["what"], action["why"]),
         target=action["target"],
         **place,
     )

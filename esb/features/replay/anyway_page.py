@@ -30,8 +30,9 @@ async def show_anyway(page_request: PageRequest) -> web.Response:
     members: list[GroupJson | HeldRow] = [*held["groups"], *held["deliveries"], *held["messages"]]
     example = next((item for item in members if rule and item.get("waivable") == rule), None)
     page_request.routes = selection.list_routes(item["route"] for item in members)
+    waived = [trial["is_waived"] for trial in found["deliveries"]]
     lasting = None
-    if example is not None and example.get("reading") and not example.get("is_harmful"):
+    if example is not None and all(waived) and example.get("reading") and not example.get("is_harmful"):
         doubt, place = split_doubt_rule(rule)
         lasting = {"doubt": doubt, "place": place}
     return page_request.render(
@@ -43,4 +44,6 @@ async def show_anyway(page_request: PageRequest) -> web.Response:
         example=example,
         outcome=describe_waived(found),
         lasting=lasting,
+        has_changed=not all(waived),
+        waives_nothing=bool(waived) and not any(waived),
     )

@@ -93,6 +93,7 @@ class TrialDetails(TrialJson):
     trouble: str
     sent: bool
     lacks_reply: bool
+    is_waived: bool
     outputs: "list[OutputJson]"
 
 
@@ -287,6 +288,7 @@ async def describe_trial(
         "details": [] if request.get("withhold") else [redactor.redact_text(line) for line in trial.details],
         "sent": trial.is_sent,
         "lacks_reply": trial.lacks_reply,
+        "is_waived": bool(trial.waivers),
         "outputs": outputs,
     }
 
