@@ -16,7 +16,7 @@ SETTING_PAGE: Final = "/ui/setting"
 
 
 class Remedy(TypedDict):
-    """One thing that a person can do. It is made by `Action.of` or `change_setting`."""
+    """One thing that a person can do. It is made by `RemedyKind.of` or `change_setting`."""
 
     label: str
     command: str
@@ -39,11 +39,11 @@ Remedies = Annotated[list[Remedy], _join_distinct]
 """The field of a response, with the most helpful remedy first. Equal ones of several workers become one."""
 
 
-class Action(Struct, frozen=True):
+class RemedyKind(Struct, frozen=True):
     """A kind of remedy. `command`, `page` and `fields` have placeholders such as `{name}`, which `of` fills.
 
-    An action with an `effect` needs no page of its own: a common page shows the effect, asks for a reason, and posts
-    the `fields` to the `endpoint`. `kind` is its name in the address of that page. A feature lists such actions in
+    A kind with an `effect` needs no page of its own: a common page shows the effect, asks for a reason, and posts
+    the `fields` to the `endpoint`. `kind` is its name in the address of that page. A feature lists such kinds in
     `PagePart.actions`.
     """
 
@@ -107,48 +107,50 @@ def first_command(remedies: Sequence[Remedy], default: str = "esb status") -> st
     return next((remedy["command"] for remedy in remedies if remedy["command"]), default)
 
 
-OPEN_MESSAGE: Final = Action("Open the message", "messages show {id}", "/ui/messages/{id}")
-TRACE_MESSAGE: Final = Action("Open the message", "trace {id}", "/ui/messages/{id}")
-EXPLAIN_MESSAGE: Final = Action("Open the message", "explain {id}", "/ui/messages/{id}")
-OPEN_HELD: Final = Action("Open the held item", "held show {id}", "/ui/messages/{id}")
-SHOW_HELD: Final = Action("Show the held items", "held list --{scope} {name}", "/ui/held?{scope}={name}")
-SHOW_ALL_HELD: Final = Action("Show the held items", "held list", "/ui/held")
-SHOW_WAITING: Final = Action("Open the target", "waiting --target {name}", "/ui/targets/{name}")
-SHOW_STATUS: Final = Action("Open the overview", "status", "/")
-SHOW_NOTICES: Final = Action("Show the notices", "status --all", "/")
-SHOW_NODES: Final = Action("Show the nodes", "nodes", "/ui/system", "GET /nodes")
-SHOW_COUNTERS: Final = Action("Show the counters", "counters", "/ui/system", "GET /counters")
-SHOW_PLUGINS: Final = Action("Show the plugins", "plugin list", "/ui/system", "GET /system")
-SHOW_HISTORY: Final = Action("Show the history", "history", "/ui/config", "GET /config")
-READ_MANUAL: Final = Action("Read the manual", "docs {topic}", "/ui/help?q={topic}")
-PLAN: Final = Action("Plan the change", "plan", "/ui/config/plan", "GET /plan")
-APPLY: Final = Action("Apply the change", "apply", "/ui/config/plan", "POST /apply")
-CHECK: Final = Action("Check the configuration", "check", "/ui/config/plan", "GET /plan")
-START_BUS: Final = Action("Start the bus", "run")
-PROBE: Final = Action("Probe", "probe {name}", "/ui/targets/{name}", "POST /probe", {"target": "{name}"})
-PROBE_CONNECTION: Final = Action(
+OPEN_MESSAGE: Final = RemedyKind("Open the message", "messages show {id}", "/ui/messages/{id}")
+TRACE_MESSAGE: Final = RemedyKind("Open the message", "trace {id}", "/ui/messages/{id}")
+EXPLAIN_MESSAGE: Final = RemedyKind("Open the message", "explain {id}", "/ui/messages/{id}")
+OPEN_HELD: Final = RemedyKind("Open the held item", "held show {id}", "/ui/messages/{id}")
+SHOW_HELD: Final = RemedyKind("Show the held items", "held list --{scope} {name}", "/ui/held?{scope}={name}")
+SHOW_ALL_HELD: Final = RemedyKind("Show the held items", "held list", "/ui/held")
+SHOW_WAITING: Final = RemedyKind("Open the target", "waiting --target {name}", "/ui/targets/{name}")
+SHOW_STATUS: Final = RemedyKind("Open the overview", "status", "/")
+SHOW_NOTICES: Final = RemedyKind("Show the notices", "status --all", "/")
+SHOW_NODES: Final = RemedyKind("Show the nodes", "nodes", "/ui/system", "GET /nodes")
+SHOW_COUNTERS: Final = RemedyKind("Show the counters", "counters", "/ui/system", "GET /counters")
+SHOW_PLUGINS: Final = RemedyKind("Show the plugins", "plugin list", "/ui/system", "GET /system")
+SHOW_HISTORY: Final = RemedyKind("Show the history", "history", "/ui/config", "GET /config")
+READ_MANUAL: Final = RemedyKind("Read the manual", "docs {topic}", "/ui/help?q={topic}")
+PLAN: Final = RemedyKind("Plan the change", "plan", "/ui/config/plan", "GET /plan")
+APPLY: Final = RemedyKind("Apply the change", "apply", "/ui/config/plan", "POST /apply")
+CHECK: Final = RemedyKind("Check the configuration", "check", "/ui/config/plan", "GET /plan")
+START_BUS: Final = RemedyKind("Start the bus", "run")
+PROBE: Final = RemedyKind("Probe", "probe {name}", "/ui/targets/{name}", "POST /probe", {"target": "{name}"})
+PROBE_CONNECTION: Final = RemedyKind(
     "Probe", "probe {subject}", "/ui/connections/{name}", "POST /probe", {"target": "connection.{name}"}
 )
-SHOW_ACCOUNT: Final = Action("Find the difference", "account")
-RETRY_NOW: Final = Action("Retry now", "waiting now {name}", "/ui/targets/{name}", "POST /now", {"target": "{name}"})
-RUN_SOURCE: Final = Action("Run now", "sources run {name}", "/ui/routes/{route}", "POST /sources/run")
-RESUME: Final = Action(
+SHOW_ACCOUNT: Final = RemedyKind("Find the difference", "account")
+RETRY_NOW: Final = RemedyKind(
+    "Retry now", "waiting now {name}", "/ui/targets/{name}", "POST /now", {"target": "{name}"}
+)
+RUN_SOURCE: Final = RemedyKind("Run now", "sources run {name}", "/ui/routes/{route}", "POST /sources/run")
+RESUME: Final = RemedyKind(
     "Resume", "resume {scope} {name}", "/ui/{scope}s/{name}", "POST /resume", {"scope": "{scope}", "name": "{name}"}
 )
-PROCESS_AGAIN: Final = Action(
+PROCESS_AGAIN: Final = RemedyKind(
     "Process again",
     "messages replay --group {group} --process-again",
     "/ui/process-again?group={group}",
     "GET /process-again",
 )
-COMPARE_ROUTE: Final = Action(
+COMPARE_ROUTE: Final = RemedyKind(
     "Compare the messages",
     "messages replay --route {name} --process-again --diff",
     "/ui/process-again?route={name}",
     "GET /process-again",
 )
 
-ACKNOWLEDGE: Final = Action(
+ACKNOWLEDGE: Final = RemedyKind(
     "Acknowledge",
     "resume notice {name}",
     endpoint="POST /resume",
@@ -156,7 +158,7 @@ ACKNOWLEDGE: Final = Action(
     kind="notice",
     effect="The notice ends, and nothing is sent. If its messages need a repair, process them again first.",
 )
-SEND_AGAIN: Final = Action(
+SEND_AGAIN: Final = RemedyKind(
     "Send again",
     "messages replay --group {name} --target {key}",
     endpoint="POST /replays",
@@ -165,7 +167,7 @@ SEND_AGAIN: Final = Action(
     effect="The target gets the messages of this notice once more, with new IDs. First check that it has not "
     "processed them, and that they overwrite no newer value.",
 )
-RESUME_BUS: Final = Action(
+RESUME_BUS: Final = RemedyKind(
     "Resume the bus",
     "resume bus",
     endpoint="POST /resume",
@@ -173,7 +175,7 @@ RESUME_BUS: Final = Action(
     kind="restore",
     effect="Routes and targets continue. Deliveries that were sent after the backup may be sent a second time.",
 )
-ACCEPT_TIME: Final = Action(
+ACCEPT_TIME: Final = RemedyKind(
     "Accept the time",
     "resume clock",
     endpoint="POST /resume",
@@ -183,7 +185,7 @@ ACCEPT_TIME: Final = Action(
 )
 ACCEPT_FOLDER: Final = frozendict(
     {
-        scope: Action(
+        scope: RemedyKind(
             "Accept the folder",
             f"resume {scope} {{name}}",
             endpoint="POST /resume",
@@ -194,7 +196,7 @@ ACCEPT_FOLDER: Final = frozendict(
         for scope in ("route", "target")
     }
 )
-ACCEPT_ROWS: Final = Action(
+ACCEPT_ROWS: Final = RemedyKind(
     "Accept the new rows",
     "resume lookup {name}",
     endpoint="POST /resume",
@@ -202,7 +204,7 @@ ACCEPT_ROWS: Final = Action(
     kind="lookup",
     effect="Check the table first. esb reads it now, and messages no longer find the rows that it lacks.",
 )
-ACCEPT_DRIFT: Final = Action(
+ACCEPT_DRIFT: Final = RemedyKind(
     "Accept as normal",
     "quality agree {name}",
     endpoint="POST /quality/agree",
@@ -210,7 +212,7 @@ ACCEPT_DRIFT: Final = Action(
     kind="drift",
     effect="The changes in the messages of this route are not reported again.",
 )
-CLOSE_INTERCHANGE: Final = Action(
+CLOSE_INTERCHANGE: Final = RemedyKind(
     "Close the interchange",
     "acks close {name}",
     endpoint="POST /acks/close",
@@ -218,14 +220,14 @@ CLOSE_INTERCHANGE: Final = Action(
     kind="ack",
     effect="Settle it with the partner first. esb stops reporting it, and does not send it again.",
 )
-CONFIRM_COUNTERS: Final = Action(
+CONFIRM_COUNTERS: Final = RemedyKind(
     "Confirm the counters",
     "counters confirm",
     endpoint="POST /counters/confirm",
     kind="counters",
     effect="All counters continue. First set each one whose next number a partner already has, under System.",
 )
-SET_COUNTER: Final = Action(
+SET_COUNTER: Final = RemedyKind(
     "Set the counter",
     "counters set {name} NUMBER",
     endpoint="POST /counters/set",
@@ -233,7 +235,7 @@ SET_COUNTER: Final = Action(
     kind="counter",
     effect="Give a number above the last one that the partner has received.",
 )
-RESET_SOURCE: Final = Action(
+RESET_SOURCE: Final = RemedyKind(
     "Reset the source",
     "sources reset {name} --set {key}=VALUE",
     endpoint="POST /sources/reset",
@@ -241,7 +243,7 @@ RESET_SOURCE: Final = Action(
     kind="source",
     effect="The source reads from the new position. An earlier one can repeat messages. A later one skips some.",
 )
-SEEK_SOURCE: Final = Action(
+SEEK_SOURCE: Final = RemedyKind(
     "Reset the source",
     "sources reset {name} --offset OFFSET",
     endpoint="POST /sources/seek",
@@ -250,7 +252,7 @@ SEEK_SOURCE: Final = Action(
     effect="Pause the route first. esb then sets the position at the broker. Messages that are read again are "
     "delivered again, and messages that are skipped are never read.",
 )
-REPLAY_EVENTS: Final = Action(
+REPLAY_EVENTS: Final = RemedyKind(
     "Replay the events",
     "topics replay {name} --from TIME",
     endpoint="POST /topics/replay",
@@ -259,7 +261,7 @@ REPLAY_EVENTS: Final = Action(
     effect="The subscription gets the events since this time as new messages, so the targets of its route can get "
     "them a second time. Other subscriptions are not affected.",
 )
-FORGET_NODE: Final = Action(
+FORGET_NODE: Final = RemedyKind(
     "Forget the node",
     "nodes forget {name}",
     endpoint="POST /nodes/forget",
@@ -268,7 +270,7 @@ FORGET_NODE: Final = Action(
     effect="Do this only if the node will never come back. The other nodes stop waiting for it, and take over its "
     "work without its store.",
 )
-TEST_CHANNEL: Final = Action(
+TEST_CHANNEL: Final = RemedyKind(
     "Send a test",
     "alerts test {name}",
     endpoint="POST /alerts/test",
@@ -276,7 +278,7 @@ TEST_CHANNEL: Final = Action(
     kind="channel",
     effect="The channel gets one test notification now, which its readers will see. No incident is opened.",
 )
-RECLAIM: Final = Action(
+RECLAIM: Final = RemedyKind(
     "Reclaim",
     "reclaim {name}",
     endpoint="POST /reclaim",

@@ -18,12 +18,12 @@ from esb.network.tls import Tls
 from esb.plugin.context import Context
 from esb.plugin.declarations.reach import Reach
 from esb.plugin.declarations.remote import Remote
-from esb.remedies import Action
+from esb.remedies import RemedyKind
 
 _DEFAULT_FOLDER: Final = "maps/registry"
 
-_REGISTER: Final = Action("Register the schemas", "schemas --register")
-_FETCH: Final = Action("Fetch the schemas", "schemas")
+_REGISTER: Final = RemedyKind("Register the schemas", "schemas --register")
+_FETCH: Final = RemedyKind("Fetch the schemas", "schemas")
 
 
 class RegistryOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):

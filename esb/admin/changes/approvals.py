@@ -15,7 +15,7 @@ from esb.engine.bus import Bus
 from esb.engine.store.config_changes import PlannedChange
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import EsbError
-from esb.remedies import Action
+from esb.remedies import RemedyKind
 
 log = logging.getLogger("esb.config")
 
@@ -112,7 +112,7 @@ async def check_approved(bus: Bus, plan: PlannedChange, act: OperatorAction) -> 
     if len(signed) >= needed or act.what == BREAK_GLASS:
         return
     by = f" (by {', '.join(signed)})" if signed else ""
-    sign = Action("Sign it", "approve {plan}", "/ui/config/plan", "POST /approve").of(plan=plan.hash[:12])
+    sign = RemedyKind("Sign it", "approve {plan}", "/ui/config/plan", "POST /approve").of(plan=plan.hash[:12])
     raise NotApproved(f"the plan has {len(signed)} of {needed} signatures{by}").with_remedies(sign)
 
 

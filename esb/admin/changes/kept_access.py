@@ -24,7 +24,7 @@ from esb.errors import ConfigError, Problem
 from esb.message.part_names import Names, PartKind
 from esb.plugin.component import Kind
 from esb.plugin.registry import Registry
-from esb.remedies import Action
+from esb.remedies import RemedyKind
 
 Values = dict[str, Any]
 
@@ -61,7 +61,7 @@ class AccessConflict(ConfigError):
     def __init__(self, reason: str, names: list[str]) -> None:
         message = f"the earlier configuration cannot run with the present users and keys: {reason}"
         super().__init__(Problem("S984", message, f"take back the earlier value of any of: {', '.join(names)}"))
-        self.with_remedies(Action("Take one back", "rollback --restore NAME", "/ui/config", "POST /rollback").of())
+        self.with_remedies(RemedyKind("Take one back", "rollback --restore NAME", "/ui/config", "POST /rollback").of())
         self.names = names
 
 

@@ -23,10 +23,10 @@ from esb.config.locations import differs_from_disk
 from esb.engine.bus import Bus
 from esb.errors import Busy
 from esb.message.masking import Mask
-from esb.remedies import Action
+from esb.remedies import RemedyKind
 
 PLAN_TIMEOUT_S: Final = 120.0
-_PLAN_IN_TERMINAL: Final = Action("Plan without a time limit", "plan")
+_PLAN_IN_TERMINAL: Final = RemedyKind("Plan without a time limit", "plan")
 
 
 class SignedPlan(MadePlan):

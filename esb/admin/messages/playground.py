@@ -18,7 +18,7 @@ from esb.config.pseudonyms import blank_pseudonyms
 from esb.config.route_graph import RouteGraph
 from esb.dry_run.explain import example_message
 from esb.redaction import noting_protected_uses
-from esb.remedies import Action
+from esb.remedies import RemedyKind
 
 MAX_PASTED_BYTES: Final = 1_000_000
 
@@ -49,7 +49,9 @@ async def explain_with(control: ControlBus, config: Config, request: PlaygroundR
     route = check_name("route", request["route"], config.routes, config.names)
     body = base64.b64decode(request["body"])
     if len(body) > MAX_PASTED_BYTES:
-        explain = Action("Explain a file", "explain {name} FILE --steps").of(name=config.names.shown("route", route))
+        explain = RemedyKind("Explain a file", "explain {name} FILE --steps").of(
+            name=config.names.shown("route", route)
+        )
         raise BadRequest(f"the message has more than {MAX_PASTED_BYTES:,} bytes").with_remedies(explain)
     headers = {name.lower(): value for name, value in request.get("headers", {}).items()}
     row = example_message(route, body, headers, control.current_time, request.get("name", ""))

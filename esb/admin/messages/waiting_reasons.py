@@ -35,9 +35,9 @@ from esb.remedies import (
     SHOW_WAITING,
     START_BUS,
     TRACE_MESSAGE,
-    Action,
     Remedies,
     Remedy,
+    RemedyKind,
     change_setting,
     first_command,
     with_commands,
@@ -128,9 +128,9 @@ class Halt(Struct, frozen=True):
         return replace(self, reason=trouble or NO_RIGHT)
 
 
-_LIST_WAITING: Final = Action("Show what waits", "waiting", "/ui/messages?state=waiting")
-_TEST_BROKER: Final = Action("Test the broker", "doctor", "/ui/system", "GET /system")
-_UPDATE_WAITING: Final = Action(
+_LIST_WAITING: Final = RemedyKind("Show what waits", "waiting", "/ui/messages?state=waiting")
+_TEST_BROKER: Final = RemedyKind("Test the broker", "doctor", "/ui/system", "GET /system")
+_UPDATE_WAITING: Final = RemedyKind(
     "Update the waiting deliveries",
     "waiting replay {name} --through now",
     "/ui/targets/{name}/outdated",

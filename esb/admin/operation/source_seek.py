@@ -26,7 +26,7 @@ from esb.engine.store.outbox import positions
 from esb.errors import EsbError, OptionError, StoreError, Unavailable, describe, with_hint
 from esb.plugin.sources import Seek
 from esb.redaction import printable
-from esb.remedies import SHOW_NODES, Action
+from esb.remedies import SHOW_NODES, RemedyKind
 
 SEEK_PATH: Final = "/sources/seek"
 RELEASE_PATH: Final = "/sources/release"
@@ -100,7 +100,9 @@ async def release_source(control: ControlBus, request: ReleaseSourceRequest) -> 
     return {"is_closed": True}
 
 
-_PAUSE_ROUTE: Final = Action("Pause the route", "pause route {name} --reason TEXT", "/ui/routes/{name}", "POST /pause")
+_PAUSE_ROUTE: Final = RemedyKind(
+    "Pause the route", "pause route {name} --reason TEXT", "/ui/routes/{name}", "POST /pause"
+)
 _STILL_OPEN: Final = "the source is not paused and closed everywhere"
 
 

@@ -5,12 +5,12 @@ from typing import Annotated, Final, TypedDict
 
 from esb.admin.api.merge_rules import Earliest, Identity
 from esb.errors import counted
-from esb.remedies import Action
+from esb.remedies import RemedyKind
 
 PAGE: Final = "/ui/canary"
 UNDONE_PROMOTION: Final = "canary.promotion"
 """The component of the problem that a start has undone a promotion."""
-SHOW_CANARY: Final = Action("Open the canary", "canary status", PAGE, "GET /canary")
+SHOW_CANARY: Final = RemedyKind("Open the canary", "canary status", PAGE, "GET /canary")
 
 _PREDICATES: Final = frozendict(
     missing="did not reach {target}",

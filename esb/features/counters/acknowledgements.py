@@ -13,11 +13,11 @@ from esb.engine.store.outbox.transaction import Transaction
 from esb.features.counters import awaited
 from esb.features.counters.awaited import AwaitedDocument
 from esb.redaction import printable
-from esb.remedies import CLOSE_INTERCHANGE, Action
+from esb.remedies import CLOSE_INTERCHANGE, RemedyKind
 
 MAX_PROBLEMS: Final = 20
 """Interchanges that the status names. It counts the older ones."""
-_LIST: Final = Action("List the interchanges", "acks", "/")
+_LIST: Final = RemedyKind("List the interchanges", "acks", "/")
 
 
 class AcksRequest(Limited, total=False):

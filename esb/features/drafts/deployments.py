@@ -23,11 +23,11 @@ from esb.features.drafts.checking import find_hidden, with_line_ends
 from esb.features.drafts.disk_state import read_disk_state
 from esb.features.drafts.draft import ConfigDraft, read_all, read_unclosed, save_draft
 from esb.features.drafts.editing import merge_lines
-from esb.remedies import Action
+from esb.remedies import RemedyKind
 
 log = logging.getLogger("esb.config")
 
-_OPEN_DRAFT: Final = Action("Open the draft", "page", "/ui/drafts/{id}", "POST /drafts/apply")
+_OPEN_DRAFT: Final = RemedyKind("Open the draft", "page", "/ui/drafts/{id}", "POST /drafts/apply")
 
 
 class DeploymentWatch:

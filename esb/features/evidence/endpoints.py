@@ -11,9 +11,9 @@ from esb.admin.request_types import ActingUser
 from esb.admin.store import message_queries
 from esb.engine.store.evidence import BATCH_FIELD, EVIDENCE_KEY, NAME_FIELD
 from esb.engine.store.journeys import read_journey
-from esb.remedies import Action
+from esb.remedies import RemedyKind
 
-_UNMASK: Final = Action("Give a reason", "evidence {id} FOLDER --unmask --why REASON", "/ui/messages/{id}#evidence")
+_UNMASK: Final = RemedyKind("Give a reason", "evidence {id} FOLDER --unmask --why REASON", "/ui/messages/{id}#evidence")
 
 
 class EvidenceRequest(ActingUser):

@@ -15,7 +15,7 @@ from esb.features.page.page_part import list_parts
 from esb.features.page.page_request import ActionNotice, PageRequest, Refused
 from esb.features.page.parts import done
 from esb.features.page.rendering import url
-from esb.remedies import CLOSE_INTERCHANGE, CONFIRMATION_PAGE, Action
+from esb.remedies import CLOSE_INTERCHANGE, CONFIRMATION_PAGE, RemedyKind
 
 
 class _Decided(TypedDict):
@@ -25,7 +25,7 @@ class _Decided(TypedDict):
     later: NotRequired[int]
 
 
-def _find_action(page_request: PageRequest) -> tuple[Action, Endpoint]:
+def _find_action(page_request: PageRequest) -> tuple[RemedyKind, Endpoint]:
     """Returns the action that the address names, and its endpoint.
 
     Raises NotFound, also for the action of a feature that is not installed.
@@ -88,7 +88,7 @@ async def decide(page_request: PageRequest) -> web.Response:
         return await _render(page_request, form, notice=notice, http_status=400)
 
 
-def _find_form(action: Action) -> DecisionForm:
+def _find_form(action: RemedyKind) -> DecisionForm:
     return FORMS.get(action.kind, DecisionForm(_confirm))
 
 

@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from esb.features.page.page_request import MenuEntry, MenuGroup, PageRequest, RenderedSection
 from esb.hooks import call_hook, hook_spec
-from esb.remedies import Action
+from esb.remedies import RemedyKind
 lazy from esb.admin.messages.message_view import MessageDetails
 lazy from esb.admin.serializers import GroupJson
 
@@ -45,7 +45,7 @@ class PagePart(Struct, frozen=True, kw_only=True):
 
     pages: Sequence[Page] = ()
     menu: Sequence[MenuEntry] = ()
-    actions: Sequence[Action] = ()
+    actions: Sequence[RemedyKind] = ()
     """The actions with an `effect`, which a person confirms on the common page."""
     queue_notice: "Callable[[PageRequest, str, Sequence[GroupJson]], Awaitable[RenderedSection]] | None" = None
     """Shown above the held items of this kind, which have these causes."""

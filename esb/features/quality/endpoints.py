@@ -32,7 +32,7 @@ from esb.message.source_names import source_name, source_number
 DEFAULT_DAYS: Final = 7
 _RULE_PREFIX: Final = "/"
 
-_SHOW_QUALITY: Final = remedies.Action("Open the route", "quality", "/ui/routes/{name}")
+_SHOW_QUALITY: Final = remedies.RemedyKind("Open the route", "quality", "/ui/routes/{name}")
 
 
 class QualityRequest(TypedDict, total=False):

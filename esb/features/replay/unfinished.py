@@ -27,10 +27,10 @@ from esb.engine.store.outbox.rows import keyed_rows, unpack_keys
 from esb.engine.store.sqlite.uid_index import find_row
 from esb.features.replay.records import MAX_RECORDED_IDS, ReplayRun, read_runs
 from esb.message.part_names import Names
-from esb.remedies import Action
+from esb.remedies import RemedyKind
 
-_FINISH: Final = Action("Finish it", page="/ui/replays/{name}")
-_STOP: Final = Action("Leave the rest unsent", "replays stop {name}", "/ui/replays/{name}")
+_FINISH: Final = RemedyKind("Finish it", page="/ui/replays/{name}")
+_STOP: Final = RemedyKind("Leave the rest unsent", "replays stop {name}", "/ui/replays/{name}")
 _REPEAT: Final = "to finish it, repeat it with all its IDs"
 
 

@@ -35,15 +35,15 @@ from esb.features.tables.open_edits import (
 )
 from esb.features.tables.row_edits import Key, Restored, RowEdit, key_of_cells, key_of_edit, list_edits, name_cells
 from esb.features.tables.table import Table, TableFile
-from esb.remedies import Action
+from esb.remedies import RemedyKind
 
 log = logging.getLogger("esb.config")
 
 _HISTORY_PAGE: Final = "/ui/tables/{name}/history"
 _DECISIONS: Final = (
-    Action("Show the edits", "tables history {name}", _HISTORY_PAGE),
-    Action("Restore the edits", "tables restore {name}", _HISTORY_PAGE, "POST /tables/restore"),
-    Action("Accept the file", "tables accept {name}", _HISTORY_PAGE, "POST /tables/accept"),
+    RemedyKind("Show the edits", "tables history {name}", _HISTORY_PAGE),
+    RemedyKind("Restore the edits", "tables restore {name}", _HISTORY_PAGE, "POST /tables/restore"),
+    RemedyKind("Accept the file", "tables accept {name}", _HISTORY_PAGE, "POST /tables/accept"),
 )
 
 

@@ -69,7 +69,7 @@ def test_each_post_endpoint_has_a_page_or_a_reason() -> None:
 def test_each_action_of_the_core_has_its_command_its_endpoint_and_its_page() -> None:
     endpoints = {f"{item.method} {item.path}" for item in list_endpoints()}
     pages = [re.sub(r"\{[^}]*\}", "[^/]+", page.path) for page in list_pages() if page.method == "GET"]
-    actions = [item for item in vars(remedies).values() if isinstance(item, remedies.Action)]
+    actions = [item for item in vars(remedies).values() if isinstance(item, remedies.RemedyKind)]
     values = dict.fromkeys(("name", "id", "key", "group", "topic", "route", "subject"), "a b")
     for action in actions:
         remedy = action.of(scope="target", **values)
