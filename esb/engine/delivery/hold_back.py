@@ -15,9 +15,9 @@ from esb.config.policies.retry import DeliveryHistory, Failure, RetryPolicy, thr
 from esb.engine.store.records import StoredDelivery
 
 ALL_SERVERS: Final = ""
-REFUSED_RETRIES_LIMIT: Final = 10
-"""Different deliveries whose retries are refused, without a success between them, before that holds the target back.
-Fewer may be refused for reasons of their own, and would stop the others again and again."""
+SINGLE_REFUSALS_LIMIT: Final = 10
+"""A refused retry, or a refusal with a time of zero, may concern only its delivery, and would stop the others again and
+again. It holds the target back only when so many different deliveries have had one, without a success between them."""
 MAX_CALLER_WAIT_S: Final = 2.0
 """A request that may fail is not kept waiting for a target that is held back for longer."""
 
@@ -46,7 +46,7 @@ class HoldBack:
         self._clock = clock
         self.server_of = server_of
         self._share = share
-        self._refused_retries: set[str] = set()
+        self._single_refusals: set[str] = set()
         self._released = asyncio.Event()
 
     def current(self, server: str = ALL_SERVERS) -> Period | None:
@@ -75,9 +75,10 @@ class HoldBack:
             return
         if failure.kind != "throttled" or not failure.is_about_caller:
             return
-        if delivery.attempts and len(self._refused_retries) < REFUSED_RETRIES_LIMIT:
-            self._refused_retries.add(id)
-            if len(self._refused_retries) < REFUSED_RETRIES_LIMIT:
+        may_be_single = delivery.attempts > 0 or failure.after == 0
+        if may_be_single and len(self._single_refusals) < SINGLE_REFUSALS_LIMIT:
+            self._single_refusals.add(id)
+            if len(self._single_refusals) < SINGLE_REFUSALS_LIMIT:
                 return
         server = self.server_of(delivery.values)
         number = self._number_of_period(server)
@@ -111,9 +112,9 @@ class HoldBack:
 
     def record_success(self) -> None:
         """Forgets the periods that are over. The others go on, because the request was under way before them."""
-        if self.periods or self._refused_retries:
+        if self.periods or self._single_refusals:
             self.periods = {server: period for server, period in self.periods.items() if self.current(server)}
-            self._refused_retries.clear()
+            self._single_refusals.clear()
 
     def release(self) -> None:
         """Ends all periods at once."""

@@ -137,6 +137,36 @@ async def test_a_backlog_of_retries_is_held_back_too() -> None:
         assert BACKLOG < len(crm.received) <= BACKLOG + 10 + CONCURRENCY
 
 
+@pytest.mark.parametrize("refusal", ["429 Retry-After=0", "503 Retry-After=0"])
+async def test_a_time_of_zero_delays_only_the_refused_delivery(refusal: str) -> None:
+    async with open_harness(config_text()) as bus:
+        crm = bus.targets["crm"]
+        crm.answer(*[refusal, "ok"] * (BACKLOG // 2))
+        await fill(bus)
+        assert (len(crm.received), len(crm.taken)) == (BACKLOG, BACKLOG // 2)
+        await bus.advance(1.1)
+        assert len(crm.taken) == BACKLOG
+
+
+async def test_a_date_in_the_past_delays_only_the_refused_delivery() -> None:
+    async with peer(answer(429, retry_after="Sun, 06 Nov 1994 08:49:37 GMT")) as server:
+        async with open_harness(config_text(f'http = "POST {server.url()}"'), real=["crm"]) as bus:
+            await fill(bus, 1)
+            await fill(bus, 3)
+        assert len(server.seen) == 4
+
+
+async def test_a_target_that_always_names_a_time_of_zero_is_held_back() -> None:
+    async with open_harness(config_text()) as bus:
+        crm = bus.targets["crm"]
+        crm.answer("429 Retry-After=0 for 5s")
+        await fill(bus)
+        await bus.advance(4.5)
+        assert len(crm.received) <= 10 + 5 * CONCURRENCY
+        await bus.advance(2)
+        assert not bus.bus.store.backlog.has_waiting("crm")
+
+
 async def test_a_host_from_the_message_is_held_back_alone(tmp_path: Path) -> None:
     async with open_admin(tmp_path, config_text(BY_HOST)) as (bus, request):
         crm = bus.targets["crm"]
