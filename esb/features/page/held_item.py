@@ -145,6 +145,12 @@ def _open_errors(letter: HeldDetails) -> Sequence[Mapping[str, object]]:
     return letter["errors"] or [{"message": letter["reason"]}]
 
 
+def _describe_fault(error: Mapping[str, object]) -> str:
+    """The words beside a wrong value. A delivery has only its reason, which may quote the target."""
+    message = str(error["message"])
+    return describe_error(str(error["code"]), str(error.get("place", "")), message) if "code" in error else message
+
+
 def _locate_error(letter: HeldDetails, text: str, error: Mapping[str, object]) -> WrongValue | None:
     """The place of an error in the body. An error that is about a response has none."""
     if any(response["is_read"] for response in letter.get("responses", ())):
@@ -187,7 +193,7 @@ async def _render(
         row=row,
         fields=row.list_fields(errors, letter.get("failing_paths", ())) if letter and row else None,
         wrong_value=_locate_error(letter, editor.text, errors[0]) if letter and errors else None,
-        fault=describe_error(errors[0]["code"], errors[0].get("place", ""), errors[0]["message"]) if errors else "",
+        fault=_describe_fault(errors[0]) if errors else "",
         offer=offer,
         is_unmasked=bool(unmasking),
         sections=await read_held_notices(page_request, letter["message"]) if letter else [],
