@@ -37,7 +37,7 @@ async def test_orders_without_a_field_are_sent_after_a_preview_and_accepted_in_a
         await tab.get_by_role("button", name="Send all 4").click()
         await expect(tab.locator("#notice")).to_contain_text("3 arrived")
         assert len(bus.harness.targets["out"].bodies) == 3
-        assert "absent-name: priority is optional" in await bus.text("/ui/audit")
+        assert "absent name&#34;: priority is optional" in await bus.text("/ui/audit")
 
         await tab.goto(ADDRESS)
         await tab.get_by_text("Accept this doubt for new messages too").click()
