@@ -202,7 +202,7 @@ DOCUMENT_JOBS = (
 )
 FROM_QUEUE = Job(
     "from_queue", "RabbitMQ to RabbitMQ: XML in, routed by content to three queues, JSON out",
-    "queue", ("big", "local", "rest"), order, queue_of_order, order_as_json, count=25_000, warm=6000,
+    "queue", ("big", "local", "rest"), order, queue_of_order, order_as_json, count=25_000, warm=6000, warm_s=10.0,
 )  # fmt: skip
 FULL_STORE = replace(FROM_QUEUE, name="from_queue_full", about="the same with a full store", like="from_queue")
 FROM_MLLP = Job(
@@ -223,7 +223,7 @@ JOBS = {
         Job(
             "from_kafka", "Kafka to Kafka: XML in, routed by content to three topics, JSON out",
             "kafka", ("big", "local", "rest"), order, queue_of_order, order_as_json, count=25_000, warm=6000,
-            server="kafka",
+            warm_s=10.0, server="kafka",
         ),
         Job(
             "from_http", "HTTP to HTTP: JSON posted, answered when it is kept, JSON of another shape posted on",

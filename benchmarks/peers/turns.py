@@ -80,9 +80,9 @@ async def compare(job: Job, products: Sequence[Product], servers: Sequence[Broke
     async with AsyncExitStack() as stack:
         runs = []
         for product, server in zip(products, servers, strict=True):
-            run = await stack.enter_async_context(trial(job, product, new_folder(stack), server))
+            runs.append(await stack.enter_async_context(trial(job, product, new_folder(stack), server)))
+        for run in reversed(runs):  # a planner for batches would end while the other product warms up
             await run.start(job.warm)
-            runs.append(run)
         await warm_up_in_turns(runs, job)
         turns: list[list[Turn]] = [[] for _ in runs]
         for _ in range(count):
