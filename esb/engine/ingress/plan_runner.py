@@ -11,6 +11,7 @@ from functools import partial
 from msgspec import Struct
 
 from esb.engine.ingress.ingress_context import IngressContext
+from esb.engine.planner_pool.demand import weigh_plans
 from esb.engine.planner_pool.questions import PlanRequest
 from esb.engine.routing.placement import TREE_BYTES_PER_BYTE
 from esb.engine.routing.plan_threads import rerun
@@ -62,7 +63,7 @@ class Planning(Struct, eq=False):
         return None if adopt is None else adopt()
 
     def to_request(self) -> PlanRequest:
-        return PlanRequest(self.message, self.body, self.may_refuse, self.incoming.once)
+        return PlanRequest.of(self.message, self.body, self.may_refuse, self.incoming.once)
 
 
 class PlanRunner:
@@ -115,7 +116,8 @@ class PlanRunner:
         """Returns the messages that are worth planning in the process pool, and counts them as its load until
         `_leave`.
         """
-        candidates = [one for one in plannings if self._pool.is_candidate(one.planner, one.body.size)]
+        count = len(plannings)
+        candidates = [one for one in plannings if self._pool.is_candidate(one.planner, one.body.size, count)]
         if candidates:
             self._pool.demand.enter(len(candidates), time.monotonic())
         return candidates
@@ -129,7 +131,8 @@ class PlanRunner:
         if any(planning.adopt for planning in candidates):
             self._pool.reopen()
         demand = self._pool.demand
-        demand.add_work(sum(planning.used_s for planning in candidates), time.monotonic())
+        times_s = [one.planner.placement.without_pause(one.body.size, one.used_s) for one in candidates if one.used_s]
+        demand.add_work(weigh_plans(times_s), time.monotonic())
         # A plan on the event loop ends before the next begins. Messages of the same turn have waited for it.
         asyncio.get_running_loop().call_soon(demand.leave, len(candidates))
 
@@ -154,9 +157,10 @@ class PlanRunner:
             taken = [planning for planning in candidates if planning.planner is planner]
             for planning in taken:
                 planning.adopt = lambda: None  # the answer is outstanding
-            answers = await pooled.ask([planning.to_request() for planning in taken])
+            cost_s = planner.placement.cost_of(max([planning.body.size for planning in taken]))
+            answers = await pooled.ask(planner, [planning.to_request() for planning in taken], cost_s)
             for planning, answer in zip(taken, answers, strict=True):
-                planning.adopt = partial(pooled.adopt, planner, planning.body, answer)
+                planning.adopt = partial(pooled.adopt, planner, planning.message, planning.body, answer)
 
     async def _adopt_or_plan(self, planning: Planning) -> Plan:
         """Returns the pool's plan for a message if there is one, and otherwise plans it in this process."""

@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import math
 import os
 import pickle
 import pkgutil
@@ -23,6 +24,8 @@ from esb.plugin.child_process import LENGTH_BYTES, frame
 MAX_TOGETHER: Final = 16
 MAX_DELAY_S: Final = 0.08
 """After this time a response waits for no further one."""
+MAX_WAITING_ANSWERS: Final = 8
+"""A response with more answers is a batch. It waits for no further one, so that the bus commits it meanwhile."""
 
 
 class Setups:
@@ -60,7 +63,7 @@ class BusSocket:
     def __init__(self, connection: socket.socket) -> None:
         self._socket = connection
         self._unsent: list[bytes] = []
-        self._send_at = 0.0
+        self._send_at = math.inf
 
     def receive(self) -> bytes:
         """The next request. It is empty when the bus has ended."""
@@ -70,13 +73,17 @@ class BusSocket:
         return self._read(length)
 
     def add_response(self, response: bytes) -> None:
-        if not self._unsent:
-            self._send_at = time.monotonic() + MAX_DELAY_S
+        self._send_at = min(self._send_at, time.monotonic() + MAX_DELAY_S)
         self._unsent.append(frame(response))
+
+    def hurry(self) -> None:
+        """Lets the next response go out before a further request is read."""
+        self._send_at = 0.0
 
     def flush(self) -> None:
         self._socket.sendall(b"".join(self._unsent))
         self._unsent.clear()
+        self._send_at = math.inf
 
     def _read(self, size: int) -> bytes:
         """Reads `size` bytes from the socket, or fewer at its end. It uses no buffer, which would hide the next request
@@ -102,7 +109,10 @@ async def _respond(setups: Setups, request: bytes, line: BusSocket) -> bytes:
         verb, *arguments = pickle.loads(request)
         if verb != "ask":
             line.flush()  # loading takes longer than a question may wait
-        return pickle.dumps(("", await getattr(setups, verb)(*arguments)))
+        result = await getattr(setups, verb)(*arguments)
+        if isinstance(result, list) and len(result) > MAX_WAITING_ANSWERS:
+            line.hurry()
+        return pickle.dumps(("", result))
     except Exception as error:
         return pickle.dumps((f"a process failed with {type(error).__name__}", None))
 

@@ -1,7 +1,10 @@
-"""Decides from the processor time of costly plans whether a bus needs its pool."""
+"""Decides from the processor time of costly plans and batches whether a bus needs its pool."""
 
 import math
+from collections.abc import Iterable
 from typing import Final
+
+from esb.engine.routing.placement import COSTLY_S
 
 ALONE_IN_A_ROW: Final = 8
 """After so many costly messages that have met no other one, the pool would only make their sender wait longer."""
@@ -19,6 +22,15 @@ RECENT_S: Final = 600.0
 
 MAX_SURPLUS_S: Final = 6.0
 """A lasting load begins with this surplus, and has ended when none is left."""
+
+
+def weigh_plans(times_s: Iterable[float]) -> float:
+    """Returns the load of plans with these processor times.
+
+    A cheap plan counts twice. The event loop needs as long again for its message, and so is full before such plans take
+    half a core.
+    """
+    return sum([used_s if used_s > COSTLY_S else 2 * used_s for used_s in times_s])
 
 
 class PoolDemand:

@@ -6,6 +6,7 @@ their memory. Their open questions then raise `NoAnswer`.
 
 import asyncio
 import logging
+import math
 import os
 import time
 from collections.abc import Callable
@@ -71,6 +72,7 @@ class ProcessPool:
         self.answers = 0
         self.failure = ""
         self._cores: int | None = None
+        self._all_needed_at = -math.inf
         self._room = Room()
         self._backoff = Backoff()
         self._setups: dict[str, _Setup] = {}
@@ -82,7 +84,7 @@ class ProcessPool:
 
     @property
     def size(self) -> int:
-        """The number of processes that the pool runs under load, if the machine has room for them."""
+        """The most processes that the pool runs under load, if the machine has room for them."""
         wanted = self._wanted_size()
         if self.is_forced:
             return wanted or self._forced_size
@@ -91,6 +93,18 @@ class ProcessPool:
         if self._cores is None:
             self._cores = self._limits.count_cores()
         return min(self._cores, MAX_DEFAULT_SIZE) if self._cores > 1 else 0
+
+    @property
+    def needed_size(self) -> int:
+        """The number of processes for the present load. Of the default number, half run unless `need_all` is called."""
+        is_fixed = self.is_forced or self._wanted_size() is not None
+        if is_fixed or time.monotonic() < self._all_needed_at + IDLE_S:
+            return self.size
+        return math.ceil(self.size / 2)
+
+    def need_all(self) -> None:
+        """Records that the present load can keep all processes busy."""
+        self._all_needed_at = time.monotonic()
 
     @property
     def pids(self) -> list[int]:
@@ -196,8 +210,8 @@ class ProcessPool:
         except RuntimeError:  # no thread can start
             self._room = Room(spare_tasks=-1)
         self._give_way(self._room)
-        self._shrink(self.size)
-        if len(self.pids) >= self.size and time.monotonic() >= self._backoff.until:
+        self._shrink(self.needed_size)
+        if len(self.pids) >= self.needed_size and time.monotonic() >= self._backoff.until:
             self.failure = ""
         self._grow()
 
@@ -218,7 +232,7 @@ class ProcessPool:
     def _grow(self) -> None:
         if time.monotonic() < self._backoff.until or not self._find_needed():
             return
-        while len(self._runners) < self.size:
+        while len(self._runners) < self.needed_size:
             starting = len(self._runners) - len(self.pids)  # they do not have their memory yet
             if lack := self._room.find_lack(starting + 1):
                 self._report(lack, logging.INFO)

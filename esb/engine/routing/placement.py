@@ -1,6 +1,6 @@
 """Decides where a plan runs: on the event loop, in a thread, or in the pool of processes.
 
-- The pool gets the costly plans of a route under lasting load, if all its steps have the trait `pure`.
+- The pool gets the costly plans and the batches of a route under lasting load, if all its steps have the trait `pure`.
   It also gets the costly parts of a split, which are otherwise planned in the thread that reads them.
 - A thread gets routes that block, large bodies, and small ones that have turned out to be slow.
 - The event loop gets all others, and the small bodies of routes with unmarked code of others.
@@ -41,7 +41,10 @@ HEAD_START_S_PER_BYTE = 3e-7
 """A body lets the one before it compute alone for so long: a few times as long as it will need itself."""
 
 COSTLY_S: Final = 0.0005
-"""A quicker plan is not worth its way to the pool and back."""
+"""A quicker plan or batch is not worth its way to the pool and back."""
+
+TRIVIAL_S: Final = 0.00003
+"""A quicker plan is not worth that way even in a batch."""
 
 CHEAP_S: Final = 0.75 * COSTLY_S
 """Below this usual time, no single plan can make a route's plans count as costly."""
@@ -169,6 +172,10 @@ class Placement:
         system call, which would slow cheap plans."""
         return time.monotonic if self.cost_of(size) < CHEAP_S else time.thread_time
 
+    def without_pause(self, size: int, used_s: float) -> float:
+        """Returns the time of a plan without a long pause, which the clock of cheap plans includes."""
+        return min(used_s, COSTLY_S) if self.cost_of(size) < CHEAP_S else used_s
+
     def note_cost(self, size: int, used_s: float) -> None:
         """Updates the moving average of how long a message of this size takes to process.
 
@@ -188,9 +195,10 @@ class Placement:
         """Whether the pool may plan a body of this size."""
         return self.fits_pool and size <= MAX_POOLED_BYTES and not self.affinity.is_bound
 
-    def is_worth_pool(self, size: int) -> bool:
-        """Whether the pool would spare the bus time with such a body."""
-        return self.cost_of(size) > COSTLY_S and not self._resting_plans and self.can_use_pool(size)
+    def is_worth_pool(self, size: int, count: int = 1) -> bool:
+        """Whether the pool would spare the bus time with such a body, in a batch of `count` messages."""
+        cost_s = self.cost_of(size)
+        return cost_s * count > COSTLY_S and cost_s > TRIVIAL_S and not self._resting_plans and self.can_use_pool(size)
 
     def note_pooled(self, size: int, used_s: float) -> None:
         """Records the time of a plan that the process pool has made and the bus has used."""

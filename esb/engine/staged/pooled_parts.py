@@ -121,11 +121,11 @@ class PooledParts:
             if pooled is None:
                 demand.add_work(len(requests) * self._placement.part_cost_s, time.monotonic())
                 return {}
-            answers = await pooled.ask(requests)
+            answers = await pooled.ask(self._planner, requests)
         finally:
             demand.leave(len(requests))
         return {
-            request.message.uid: partial(pooled.adopt, self._planner, request.body, answer)
+            request.message.uid: partial(pooled.adopt, self._planner, request.message, request.body, answer)
             for request, answer in zip(requests, answers, strict=True)
         }
 

@@ -117,7 +117,7 @@ def test_a_steady_load_near_the_limit_does_not_start_and_end_processes_in_turns(
 async def test_callers_that_wait_for_each_other_are_told_from_one_that_waits_for_each_answer(monkeypatch) -> None:
     async with open_harness(CONFIG) as bus:
         pool = bus.bus.planners.pool
-        monkeypatch.setattr(pool, "is_candidate", lambda planner, size: True)
+        monkeypatch.setattr(pool, "is_candidate", lambda planner, size, count=1: True)
         await asyncio.gather(bus.send("plain", BODY), bus.send("plain", BODY))
         assert pool.demand.is_crowded
         for _ in range(ALONE_IN_A_ROW):
@@ -139,7 +139,7 @@ async def test_processes_follow_the_demand_and_their_own_time_counts_for_it(monk
             leave=lambda count: None,
             add_work=lambda used_s, now: counted_s.append(used_s),
         )
-        monkeypatch.setattr(pool, "is_candidate", lambda planner, size: True)
+        monkeypatch.setattr(pool, "is_candidate", lambda planner, size, count=1: True)
         monkeypatch.setattr(pool.processes, "_wanted_size", lambda: 1)
 
         async def count_pooled() -> int:

@@ -5,6 +5,7 @@ import json
 import os
 import random
 import signal
+import sys
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
@@ -21,6 +22,7 @@ pytestmark = pytest.mark.slow
 
 SOAK_KILLS = int(os.environ.get("ESB_SOAK_KILLS", "60"))
 LINES = 10
+FILES_IN_BATCH = 20
 CONFIG = """
 esb = 2
 [bus]
@@ -36,14 +38,14 @@ number = 'body.number'
 version = '{version}'
 total = 'body.lines.map(line, decimal(line) * {version}).sum()'
 [route.orders]
-from = {{ http = "POST /orders" }}
+from = [{{ http = "POST /orders" }}, {{ file = "in", match = "*.json", settled = "0s", every = "100ms" }}]
 do = [{{ read = "json" }}, {{ map = "order" }}, {{ write = "json" }}]
 to = ["erp"]
 """
 
 
 class Shop:
-    """Sends numbered orders, and notes which versions of the map may convert each."""
+    """Sends numbered orders, singly and as batches of files, and notes which versions of the map may convert each."""
 
     def __init__(self, bus):
         self.bus = bus
@@ -54,6 +56,8 @@ class Shop:
         self.written_version = 0
         self.applied_version = 1
         self.write_next_version()
+        self.inbox = bus.table.parent / "in"
+        self.inbox.mkdir()
 
     def write_next_version(self, planners=2):
         self.written_version += 1
@@ -73,6 +77,7 @@ class Shop:
     async def sending(self):
         async with aiohttp.ClientSession() as session, asyncio.TaskGroup() as group:
             senders = [group.create_task(self._send_bursts(session)) for _ in range(2)]
+            senders.append(group.create_task(self._send_batches()))
             yield
             for sender in senders:
                 sender.cancel()
@@ -81,6 +86,18 @@ class Shop:
         while True:
             await asyncio.gather(*(self._send(session) for _ in range(4)))
             await pace(0.05)
+
+    async def _send_batches(self):
+        """The source gives the files of one look to the bus together, as a broker's source gives its batch."""
+        while True:
+            for _ in range(FILES_IN_BATCH):
+                self.sent += 1
+                file = self.inbox / f"{self.sent}.part"
+                file.write_text(json.dumps({"number": self.sent, "lines": ["1"] * LINES}))
+                file.rename(file.with_suffix(".json"))
+                self.acknowledged[self.sent] = range(self.applied_version, sys.maxsize)
+            await until(lambda: not any(self.inbox.glob("*.json")))
+            await pace(0.2)
 
     async def _send(self, session):
         self.sent += 1
@@ -103,7 +120,7 @@ class Shop:
 
     async def goes_on(self):
         before = len(self.acknowledged)
-        await until(lambda: len(self.acknowledged) > before + 16)
+        await until(lambda: len(self.acknowledged) > before + FILES_IN_BATCH + 16)
 
     async def has_delivered_all(self):
         return self.acknowledged.keys() <= {json.loads(body)["number"] for body in self.erp.arrivals}

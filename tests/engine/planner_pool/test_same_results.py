@@ -1,15 +1,17 @@
 """The generated routes and documents, and the shipped steps and formats, give the same results with the pool and without."""
 
+import json
 import re
 from collections.abc import Sequence
 from pathlib import Path
 from random import Random
 
 import pytest
+from msgspec.structs import replace
 from support import document_trials, step_trials, value_trials
 from support.document_trials import GENERATORS, Draw, join_routes, write_project
 from support.example_steps import example_step
-from support.pool_comparison import compare_routes, spell_read_step
+from support.pool_comparison import compare_routes, compare_scenario, incoming, spell_read_step
 from support.release_trials import TRIALS_OF_A_BUS, Series, Trial, write_trials
 from support.small_configs import registry
 from support.value_trials import route
@@ -96,6 +98,62 @@ async def test_routes_have_the_same_results(title: str, is_sample: bool, tmp_pat
             trials = series.trials[start : start + TRIALS_OF_A_BUS]
             adopted += await compare_trials(series, trials, tmp_path, processes=2)
     assert bool(adopted) == (title != "xlsx;")
+
+
+# -- a broker's batch
+
+BATCH = 256
+BATCH_CONFIG = """
+esb = 2
+[defaults]
+owner = "tests@example.org"
+[target.erp]
+memory = "erp"
+order_by = "{body.customer}"
+[target.archive]
+memory = "archive"
+[target.files]
+file = "out"
+name = "{body.id}.json"
+[route.orders]
+from = { memory = "orders" }
+once = "{body.id}"
+keys = { customer = "{body.customer}" }
+expires = "1h"
+do = [
+  { read = "json" },
+  { keep = "body.total != 3", reason = "a test" },
+  { set = { "header.rate" = "string(body.total)" }, if = "body.total > 5" },
+  { set = { "body.double" = "body.total * 2" } },
+  { write = "json" },
+]
+cases = [
+  { name = "big", when = "body.total > 4", to = ["erp", "archive"] },
+  { name = "rest", otherwise = true, to = ["files"] },
+]
+"""
+
+
+def batch_record(number: int):
+    """Some records are repeats, lack a field, or are no JSON."""
+    order = {"id": number % 500, "customer": f"c{number % 7}", "total": number % 9}
+    body = {17: b"{", 40: b'{"id": "x"}'}.get(number % 100, json.dumps(order).encode())
+    record = incoming(body, f"record {number}", can_reject=False)
+    return replace(record, headers={"X-Tenant": f"t{number % 3}"}, about={"offset": number})
+
+
+async def test_whole_batches_of_small_messages_have_the_same_results(tmp_path) -> None:
+    async def send_batches(harness) -> list[object]:
+        accept = harness.bus.inbound.acceptor_for_worker("orders", "orders")
+        answers = []
+        for start in (0, BATCH):
+            answers += await accept.many([batch_record(number) for number in range(start, start + BATCH)])
+            await harness.settled()
+        assert harness.bus.planners.processes.answers <= 8
+        return answers
+
+    write_files(tmp_path, {"routes.toml": BATCH_CONFIG})
+    assert await compare_scenario(tmp_path / "routes.toml", send_batches) > 1.5 * BATCH
 
 
 # -- the lists of steps and formats
