@@ -141,6 +141,7 @@ bench: $(DEV)
 	$(PY) benchmarks/steps.py
 	$(PY) benchmarks/append.py
 	$(PY) benchmarks/large_bodies.py
+	$(PY) benchmarks/peers/everyday.py
 
 docs: $(DEV)
 	$(PY) docs/generators/keys.py docs/reference

@@ -1,4 +1,6 @@
-"""nginx as a sink that answers 201 to everything, on a free loopback port, with its files in a folder of its own."""
+"""nginx as a sink on a free loopback port, with its files in a folder of its own.
+
+`/labels?sku=A-1` gives the label of an article. All other requests get 201."""
 
 import shutil
 import socket
@@ -26,6 +28,7 @@ http {{
   server {{
     listen 127.0.0.1:{port};
     location / {{ return 201 '{{"ok": true}}'; }}
+    location = /labels {{ default_type application/json; return 200 '{{"label": "Label of $arg_sku"}}'; }}
   }}
 }}
 """

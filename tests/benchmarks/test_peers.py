@@ -7,8 +7,8 @@ import subprocess
 import sys
 from argparse import Namespace
 from collections.abc import Iterator
-from contextlib import closing
-from dataclasses import dataclass
+from contextlib import AsyncExitStack, closing
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -17,9 +17,6 @@ from support.bus_process import BusProcess, free_port
 from support.dry_runs import run_command
 from support.paths import ROOT
 from support.waiting import until
-
-from esb.config.loader import load
-from esb.plugin.registry import load_plugins
 
 PEERS = ROOT / "benchmarks" / "peers"
 
@@ -245,7 +242,7 @@ def test_our_own_side_of_a_job_is_a_valid_configuration_with_the_addresses_of_th
     esb().command(table.stem, place)
     text = (tmp_path / "routes.toml").read_text()
     assert not {"5432", "5672", "8080", "9090", "9092"} & set(text.replace("/", ":").replace('"', ":").split(":"))
-    load(tmp_path / "routes.toml", load_plugins())
+    assert_starts(tmp_path)
 
 
 def assert_starts(folder: Path) -> None:
@@ -321,3 +318,47 @@ async def test_a_product_makes_what_the_job_expects(name: str, product: str, pla
     assert len(owed) == 100
     assert judge(job, owed, sink.take()).equal
     assert {came.place for came in sink.take()} == places
+
+
+@pytest.mark.slow
+def test_each_everyday_job_has_routes_that_start_and_a_file_for_bento(tmp_path: Path) -> None:
+    import everyday
+    import everyday_table
+    from everyday_jobs import JOBS, write_labels
+
+    everyday_table.write_routes(tmp_path, 4)
+    assert_starts(tmp_path)
+    folder = tmp_path / "other"
+    folder.mkdir()
+    write_labels(folder)
+    login = {"SFTP_USER": "esb", "SFTP_ADDRESS": "127.0.0.1:1", "HOST_KEY": f"SHA256:{'A' * 43}", "KEY": "key"}
+    for job in JOBS.values():
+        database = "sqlite:///labels.db" if job.server == "sqlite" else "postgresql://esb@127.0.0.1:1/postgres"
+        addresses = {**login, "BOX": "/box", "API": "http://127.0.0.1:1/labels", "DATABASE": database}
+        everyday.write_routes(job, everyday.Place(folder, addresses))
+        assert_starts(folder)
+        assert (PEERS / "bento" / f"{job.name}.yaml").exists()
+
+
+@pytest.mark.slow
+async def test_a_turn_of_an_everyday_job_fails_if_one_value_is_wrong() -> None:
+    from everyday import open_place, running_floor, take_turn
+    from everyday_jobs import JOBS
+
+    job = JOBS["xml_split_steps"]
+    other_depot = replace(job, made=lambda numbers: [row | {"depot": "South"} for row in job.made(numbers)])
+    async with AsyncExitStack() as stack:
+        place = await open_place({}, stack)
+        clock = await stack.enter_async_context(running_floor(job, place))
+        assert (await take_turn(job, place, clock, range(20))).keys() == {"time, s", "processor, s"}
+        with pytest.raises(ValueError, match="the output is wrong"):
+            await take_turn(other_depot, place, clock, range(20, 22))
+
+
+def test_a_ratio_of_an_everyday_job_is_taken_within_each_turn() -> None:
+    from everyday import describe
+
+    of_esb = [{"time": 1.0}, {"time": 4.0}, {"time": 2.0}]
+    assert describe("time", of_esb, of_esb) == "2"
+    assert describe("time", [{"time": 5.0}, {"time": 8.0}, {"time": 12.0}], of_esb) == "8 (5.0)"
+    assert describe("time", [{}], of_esb) == ""
