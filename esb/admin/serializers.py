@@ -451,7 +451,7 @@ def decode_decision(trace: bytes) -> dict[str, object]:
     return {
         name: to_plain(value)
         for name, value in fields.items()
-        if name not in ("leaves", "doubts", "own_reason", USED_ROWS_KEY, ORIGINALS_KEY, UNSTORED_KEY)
+        if name not in ("leaves", "doubts", "carries", "own_reason", USED_ROWS_KEY, ORIGINALS_KEY, UNSTORED_KEY)
     }
 
 

@@ -50,6 +50,8 @@ class Decide:
     the configuration.
     """
 
+    only_edits = True
+
     _decision: Decision
     _into: TreePath
     _options: DecideOptions

@@ -39,6 +39,8 @@ class KeepOptions(Struct, frozen=True, forbid_unknown_fields=True):
 class Keep:
     """Passes the message on when the condition is true. Otherwise ends it with the reason."""
 
+    only_edits = True
+
     def __init__(self, condition: Program, reason: str, outcome: str | dict[str, str]) -> None:
         self._condition = condition
         self._reason = reason

@@ -44,6 +44,8 @@ class DecisionLog(Struct, omit_defaults=True):
     """The position of a part in its split message: index, count, last, line."""
     carry: bytes = b""
     """The values that a part carries from its split message."""
+    carries: tuple[bytes, ...] = ()
+    """In a part of many rows whose `carry` differs: that of each row, or b"" if it is that of the row before."""
     raw_json: bool = False
     """The part is stored as JSON, and `format` is the format that the split message was read as."""
     format: str = ""

@@ -57,6 +57,8 @@ class Unplanned(Struct):
     """The reason why a part cannot be read."""
     key_fields: dict[str, Any] | None = None
     """The keys of a part, as fields of its record."""
+    ending: BaseException | None = None
+    """The error with which the step at `next_step` has already ended a row of a split."""
     used_s: float = 0.0
     """The time that has counted against the limit of a part."""
     restore: Callable[[], Message] | None = None

@@ -331,6 +331,25 @@ class SplitBody:
                 lists.learn(outer, keys)
 
 
+def with_last(items: Iterator[Part | BadPart]) -> Iterator[tuple[Part | BadPart, bool]]:
+    """Yields each part with a flag for the last one. An error is raised after the parts before it."""
+    try:
+        item = next(items)
+    except StopIteration:
+        return
+    while True:
+        try:
+            following = next(items)
+        except StopIteration:
+            yield item, True
+            return
+        except MessageError:
+            yield item, False
+            raise
+        yield item, False
+        item = following
+
+
 def _failing(error: MessageError) -> Iterator[Part | BadPart]:
     """A stream that ends with this error before its first part."""
     yield from ()

@@ -5,7 +5,7 @@ import re
 import zlib
 from base64 import b64decode, b64encode
 from collections.abc import Mapping, Sequence
-from itertools import accumulate, repeat
+from itertools import accumulate, pairwise, repeat
 from operator import sub
 from typing import Final
 
@@ -79,6 +79,18 @@ def to_steps(numbers: Sequence[int]) -> list[int]:
     `accumulate` reverses it.
     """
     return list(map(sub, numbers, [0, *numbers]))
+
+
+def join_carries(carries: Sequence[bytes]) -> tuple[bytes, ...]:
+    """Returns the `DecisionLog.carries` for rows with these carried values."""
+    if len(set(carries)) < 2:
+        return ()
+    return tuple(b"" if own == before else own for before, own in pairwise([b"", *carries]))
+
+
+def divide_carries(joined: Sequence[bytes]) -> list[bytes]:
+    """Returns the carried values of each row from `DecisionLog.carries`; none if all rows have the same."""
+    return list(accumulate(joined, lambda before, own: own or before))
 
 
 class PartRows(Struct, frozen=True, array_like=True):

@@ -183,6 +183,11 @@ class ParsedDocument(Struct, frozen=True):
     """The hash of `tree` when it was read. It shows whether a plugin has changed that tree in place since."""
     lossy: Sequence[Loss] = ()
 
+    @property
+    def has_layout(self) -> bool:
+        """Whether a write in another format may lose an order of elements, or a space between two."""
+        return bool(self.interleaved) or b"> <" in self.raw
+
     def with_tree(self, tree: Any) -> ParsedDocument:
         """Caches the tree that was just read from this XML document, so that a later edit need not read it again.
 

@@ -185,6 +185,7 @@ class ElementStream:
         self._read_content = read_content
         self._make_memory = make_memory
         self._root: Element | None = None
+        self._parent: Element | None = None
         self._matched_levels = 0
         self._owner: Element | None = None
         self._fields: dict[str, Any] = {}
@@ -281,10 +282,17 @@ class ElementStream:
 
     def _read_events(self, parser: Any) -> Iterator[Event]:
         """Yields the parser's pending events for elements on the path, and notes how much of the path was found."""
+        depth = len(self._keys)
         for event, element in parser.read_events():
+            if self._parent is not None and element.getparent() is self._parent:  # its ancestors are on the path
+                if self._reader.elements[element.tag] == self._keys[-1]:
+                    yield event, element, depth
+                continue
             ancestors = [element, *element.iterancestors()]
             self._root = ancestors[-1]
-            if len(ancestors) <= len(self._keys) and self._is_on_path(ancestors):
+            if len(ancestors) <= depth and self._is_on_path(ancestors):
+                if len(ancestors) == depth:
+                    self._parent = element.getparent()
                 self._matched_levels = max(self._matched_levels, len(ancestors))
                 yield event, element, len(ancestors)
 

@@ -153,8 +153,8 @@ ROW_VALUES = (
     "[body.sku < '5', body.n == 5]",
 )
 ROW_STEPS = ('{ write = "json" }', '{ map = "again" }, { write = "jsonl" }', '{ write = "json", omit_empty = true }')
-WITH_ALIKE_ROWS = ("json", "jsonl", "csv", "csv foot", "xlsx", "text", "fixed", "copybook")
-"""The parts of other kinds may have more than a tree, or not be streamed."""
+WITH_ALIKE_ROWS = ("json", "jsonl", "csv", "csv foot", "xlsx", "text", "fixed", "copybook", "xml")
+"""The parts of other kinds may have details for a write, or not be streamed."""
 
 
 def sized_config(kind: Kind, chance: Random) -> str:

@@ -46,6 +46,16 @@ keys = { receipt = "{body.Receipt}" }
 once_for = "12h"
 to = ["database"]
 """
+XML_STEPS = """{ read = "xml" },
+{ split = "body.Sales.Receipt.Sale", carry = { receipt = 'body.Sales.Receipt.No' } },
+{ keep = 'body.Shop != ""', reason = "no shop" },
+{ set = { "body.Receipt" = 'parent.receipt' } }"""
+CONFIGS = {
+    "csv": CONFIG,
+    "xml": CONFIG.replace('{ read = "csv" }, { split = "rows" }', XML_STEPS)
+    .replace("*.csv", "*.xml")
+    .replace("{body.Receipt}", "{parent.receipt}"),
+}
 # No other column is unique, so that a row which is sent under a second ID shows twice.
 TABLE = """CREATE TABLE sales (line integer, receipt text, day date, shop text, article text,
 pieces integer CHECK (pieces > 0), amount numeric, note text, delivery_id text UNIQUE)"""
@@ -65,6 +75,21 @@ def write_sales(file, lines):
         for n in lines:
             pieces = BAD_PIECES.get(n % PERIOD, n % 9 + 1)
             out.write(f"{n},R-{n},2026-03-{n % 28 + 1:02},Shop {n % 40},A{n % 9973},{pieces},{n / 100},paid by card\n")
+
+
+def write_xml_sales(file, lines):
+    """Each sale is in a receipt of its own, so that the rows of a part carry different values."""
+    file.parent.mkdir(exist_ok=True)
+    with file.open("w") as out:
+        out.write('<Sales xmlns="urn:sales" xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance">\n')
+        for n in lines:
+            nil = ' xsi:nil="true"' if n % PERIOD == UNREADABLE else ""
+            out.write(
+                f"<Receipt><No>R-{n}</No><Sale><Line>{n}</Line><Day>2026-03-01</Day><Shop>1</Shop><Article>A</Article>"
+                f"<Pieces{nil}>{BAD_PIECES.get(n % PERIOD, 1)}</Pieces><Amount>{n / 100}</Amount><Note>card</Note>"
+                "</Sale></Receipt>\n"
+            )
+        out.write("</Sales>")
 
 
 class Load:
@@ -138,16 +163,20 @@ def check_waiting_rows(load, lines):
         assert "sales_pieces_check" in reason
 
 
-@pytest.mark.parametrize(("rows", "kills"), [(6000, 1), pytest.param(1_000_000, 5, marks=pytest.mark.soak)])
-async def test_each_row_is_in_the_table_once_or_waits_with_its_reason_r13(tmp_path, rows, kills):
+@pytest.mark.parametrize(
+    ("format", "rows", "kills"),
+    [("xml", 6000, 1), ("csv", 6000, 1), pytest.param("csv", 1_000_000, 5, marks=pytest.mark.soak)],
+)
+async def test_each_row_is_in_the_table_once_or_waits_with_its_reason_r13(tmp_path, format, rows, kills):
     lines = range(2, rows + 2)
-    write_sales(tmp_path / "in" / "sales.csv", lines)
+    write = write_sales if format == "csv" else write_xml_sales
+    write(tmp_path / "in" / f"sales.{format}", lines)
     bus = BusProcess(tmp_path, env={"DATABASE": PASSWORD}, fork=False)  # a fork has the memory of all plugins
     load = Load(bus, rows)
     with stopped_postgresql() as running_database, ExitStack() as database:
         server = database.enter_context(running_database())
         server.run(TABLE)
-        bus.table.write_text(CONFIG.replace("URL", server.url))
+        bus.table.write_text(CONFIGS[format].replace("URL", server.url))
         async with bus.running():
             for _ in range(kills):
                 await load.advance()

@@ -21,7 +21,16 @@ from esb.engine.store.outbox.rows import (
 from esb.engine.store.records import BusinessKeys, SentRecord
 from esb.engine.store.sqlite import body_table
 from esb.errors import BodyDamaged
-from esb.message.csv.joined_rows import DeliveryRows, Layout, PartRows, join_bodies, read_part_rows, to_steps
+from esb.message.csv.joined_rows import (
+    DeliveryRows,
+    Layout,
+    PartRows,
+    divide_carries,
+    join_bodies,
+    join_carries,
+    read_part_rows,
+    to_steps,
+)
 from esb.message.delivery_marks import ROWS_KEY
 from esb.message.ids import NumberedUids
 
@@ -94,6 +103,7 @@ class StoredPart:
         self._rows = rows
         self._decisions = unpack_values(self.cells["trace"])
         del self._decisions["rows"]
+        self._carries = divide_carries(self._decisions.pop("carries", ()))
         _, count, _, _ = self._decisions["part"]
         self._places = rows.places(count, bool(self.cells["last"]))
         self.indexes = [index for index, _, _, _ in self._places]
@@ -136,6 +146,10 @@ class StoredPart:
 
     def _cut_trace(self, run: range, layout: Layout) -> bytes:
         decisions = {**self._decisions, "part": self._places[run[0]]}
+        if self._carries:
+            decisions["carry"] = self._carries[run[0]]
+            if carries := join_carries(self._carries[run.start : run.stop]):
+                decisions["carries"] = carries
         if len(run) > 1:
             lines = to_steps([line or 0 for _, _, _, line in self._places[run.start : run.stop]])
             decisions["rows"] = PartRows(to_steps(self.indexes[run.start : run.stop]), lines, layout, self._rows.keys)
