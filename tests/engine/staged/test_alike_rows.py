@@ -181,14 +181,15 @@ async def test_keys_steps_and_cases_see_the_carried_values_of_their_own_row(form
         (f'{{ map = "copies" }}, {JSON}', {38}, set()),
         (f'{{ map = "values" }}, {JSON}', {23, 26}, set()),
         (JSON, {38}, {34}),
+        (f"""{{ keep = 'body.n == "many" || body.n > 9', reason = "few" }}, {JSON}""", {26, 38}, {34}),
         (f'{STEPS["map"]}, {{ write = "xml" }}', {23, 26}, set()),
     ],
 )
-async def test_a_row_that_loses_a_namespace_an_order_or_a_space_is_held_or_noted_alone(
+async def test_a_row_that_loses_a_namespace_an_order_a_space_or_a_field_is_held_or_noted_alone(
     steps: str, held: set[int], noted: set[int]
 ) -> None:
     plans = await compare(steps)
-    assert {n for n, plan in enumerate(plans) if plan.state != "open"} == held
+    assert {n for n, plan in enumerate(plans) if plan.state not in ("open", "dropped")} == held
     assert {n for n, plan in enumerate(plans) if decode_decisions(plan.trace).notes} == noted
 
 
