@@ -1,5 +1,5 @@
-"""A pool for the clients of a library that an adapter uses. Each carries one call at a time, and is reused until one
-fails.
+"""A pool for the clients of a library that an adapter uses. Each carries one call at a time, unless the calls
+ask for a share of it, and is reused until one fails.
 
 A *use* is a source, target or lookup that borrows from a pool.
 """
@@ -13,7 +13,7 @@ from typing import Final, Literal
 
 from esb.errors import DeliveryError, MaybeSent, Rejected, Throttled, Unauthorized, Unavailable, describe
 from esb.message.message import Delivery
-from esb.network.pool_shares import PoolClient, Slot, SlotRequest
+from esb.network.pool_shares import PoolClient, Slot, SlotRequest, Verdict
 from esb.network.pooled_client import PooledClient
 from esb.network.server_pool import UNSHARED, PoolServer, ServerPools
 from esb.plugin.context import Context
@@ -39,7 +39,7 @@ class Loan[Client]:
         self.is_new = is_new
         self.is_same_use = is_same_use
         self._expires_at = expires_at
-        self._verdict: Literal["sound", "spent", "dead"] | None = None
+        self._verdict: Verdict | None = None
 
     def is_too_old(self) -> bool:
         """Whether the client has reached its maximum age. It is then closed after the block."""
@@ -155,24 +155,32 @@ class ClientPool[Client]:
         is_urgent: bool = False,
         is_long: bool = False,
         timer: asyncio.Timeout | None = None,
+        share: float = 1.0,
     ) -> AsyncIterator[Loan[Client]]:
         """Lends a client, and changes no error. Unless the loan says otherwise, the client is used again after a
         return, dead after a fault, and closed after any other error. The deliveries are marked as unsent, and stay so.
 
         `is_urgent` means that a caller waits, as for a delivery that wants a response. `is_long` is for an export, and
-        any block that waits for the bus. The target's timeout and `timer` stand still until a client is free."""
+        any block that waits for the bus. The target's timeout and `timer` stand still until a client is free.
+
+        `share` is the part of a client that the block needs, if a client carries several calls. When this use can get
+        no further client, its blocks share one, as far as their shares add up to 1."""
         for delivery in deliveries:
             delivery.exchange.is_unsent = True
             is_urgent = is_urgent or delivery.wants_response
         loan = None
         while loan is None:
-            claim = self.__pool.claim(self.__use, is_urgent=is_urgent, is_long=is_long)
+            claim = self.__pool.claim(self.__use, is_urgent=is_urgent, is_long=is_long, share=share)
             slot = claim.granted.result() if claim.granted.done() else await self.__wait(claim, deliveries, timer)
             if slot.client is None:
                 loan = await self.__log_in(slot, claim)
+            elif slot.sharers:
+                loan = Loan(slot.client.opened.result(), is_new=False, is_same_use=True)
             else:
                 loan = await self.__take_over(slot, slot.client)
         try:
+            if share < 1 and not slot.sharers:
+                self.__pool.invite(slot, claim)
             note_client()
             yield loan
         except BaseException as error:
@@ -180,9 +188,9 @@ class ClientPool[Client]:
                 # A timeout cancels the block. Only a ping could tell whether the idle clients were dropped too.
                 may_be_dropped = isinstance(error, asyncio.CancelledError) and self.__ping is None
                 loan.discard(is_dead=may_be_dropped or isinstance(error, self._faults))
-            self.__give_back(slot, loan, is_success=False)
+            self.__give_back(slot, claim, loan, is_success=False)
             raise
-        self.__give_back(slot, loan, is_success=True)
+        self.__give_back(slot, claim, loan, is_success=True)
 
     @asynccontextmanager
     async def queue_at(self, lock: AbstractAsyncContextManager[object]) -> AsyncIterator[None]:
@@ -266,10 +274,10 @@ class ClientPool[Client]:
             return None
         return loan
 
-    def __give_back(self, slot: Slot, loan: Loan[Client], *, is_success: bool) -> None:
+    def __give_back(self, slot: Slot, claim: SlotRequest, loan: Loan[Client], *, is_success: bool) -> None:
         if is_success and loan._verdict != "dead":
             self.__pool.last_success = self._context.clock.now()
-        if loan._verdict in (None, "sound") and not loan.is_too_old():
-            self.__pool.release(slot)
-        else:
-            self.__pool.discard(slot, is_dead=loan._verdict == "dead")
+        verdict: Verdict = loan._verdict or "sound"
+        if verdict == "sound" and loan.is_too_old():
+            verdict = "spent"
+        self.__pool.give_back(slot, claim, verdict)

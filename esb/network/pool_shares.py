@@ -4,7 +4,7 @@ import asyncio
 import math
 import time
 from collections.abc import Callable, Collection, Hashable
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 from msgspec import Struct, field
 
@@ -13,6 +13,10 @@ from esb.plugin.context import Context
 
 SLOW_S: Final = 5.0
 """A loan that lasts longer is slow."""
+JOIN_S: Final = 1.0
+"""Requests join a lent connection only for so long. Steady work would otherwise never return it to the pool."""
+
+Verdict = Literal["sound", "spent", "dead"]
 
 
 class PoolClient(Struct, eq=False, kw_only=True):
@@ -40,24 +44,38 @@ class PoolClient(Struct, eq=False, kw_only=True):
 class Slot(Struct, eq=False):
     """A place for one connection (`client`) in a pool. The client is None before the login.
 
-    `use` is the source, target or lookup that had it last, until `idle_since`.
+    `use` is the source, target or lookup that had it last, until `idle_since`. `sharers` are the requests of that use
+    which have it together, and further ones may join them until `joinable_until`. `verdict` is the worst that a
+    borrower has found.
     """
 
     use: PoolClient
     client: PooledClient | None = None
     idle_since: float = 0.0
     opened_at: float = field(default_factory=time.monotonic)
+    sharers: tuple[SlotRequest, ...] = ()
+    joinable_until: float = 0.0
+    verdict: Verdict = "sound"
+
+    def load(self) -> float:
+        return sum(claim.share for claim in self.sharers)
+
+    def has_room_for(self, claim: SlotRequest, now: float) -> bool:
+        """Whether a request may join the present borrowers."""
+        is_joinable = bool(self.sharers) and self.verdict == "sound" and now < self.joinable_until
+        return is_joinable and self.use is claim.use and self.load() + claim.share <= 1
 
 
 class SlotRequest(Struct, eq=False, kw_only=True):
     """A request (claim) of a source, target or lookup to borrow a connection from a pool.
 
-    `since` is the start of the wait, and later of the loan.
+    `since` is the start of the wait, and later of the loan. `share` is the part of a connection that it needs.
     """
 
     use: PoolClient
     is_urgent: bool
     is_long: bool
+    share: float = 1.0
     granted: asyncio.Future[Slot]
     task: asyncio.Task[Any] | None = field(default_factory=asyncio.current_task)
     since: float = field(default_factory=time.monotonic)

@@ -15,7 +15,7 @@ from typing import Final
 from msgspec import Struct
 
 from esb.errors import Unauthorized, Unavailable
-from esb.network.pool_shares import SLOW_S, PoolClient, Shares, Slot, SlotRequest, rank
+from esb.network.pool_shares import JOIN_S, SLOW_S, PoolClient, Shares, Slot, SlotRequest, Verdict, rank
 from esb.plugin.context import Services
 
 MAX_LOGINS: Final = 3
@@ -189,14 +189,14 @@ class ServerPool:
             full_uses=frozenset(claim.use.context.name for claim in self._claims if claim.use.loans >= claim.use.size),
         )
 
-    def claim(self, use: PoolClient, *, is_urgent: bool, is_long: bool) -> SlotRequest:
+    def claim(self, use: PoolClient, *, is_urgent: bool, is_long: bool, share: float = 1.0) -> SlotRequest:
         """Requests a connection from the pool for a source, target or lookup, and returns the pending request.
 
         Its future `granted` gives a slot. If that has no open connection, the caller opens one, and then calls
         `confirm_login` or `fail_login`.
         """
         granted = asyncio.get_running_loop().create_future()
-        claim = SlotRequest(use=use, is_urgent=is_urgent, is_long=is_long, granted=granted)
+        claim = SlotRequest(use=use, is_urgent=is_urgent, is_long=is_long, share=share, granted=granted)
         has_paused = claim.since - use.returned_at > min((use.context.every or 0) / 2, POLL_PATIENCE_S)
         use.claims_of_poll = 1 if has_paused else use.claims_of_poll + 1
         self._claims.append(claim)
@@ -209,6 +209,9 @@ class ServerPool:
             self._claims.remove(claim)
         elif not claim.granted.cancelled() and claim.granted.exception() is None:
             slot = claim.granted.result()
+            if slot.sharers:
+                self.give_back(slot, claim, "sound")
+                return
             self._end_loan(slot)
             if slot.client is None:
                 self._end_login(slot)
@@ -268,8 +271,25 @@ class ServerPool:
         await asyncio.wait([oldest.client.task])
         return True
 
-    def release(self, slot: Slot) -> None:
-        """Returns a borrowed connection that still works to the pool."""
+    def invite(self, slot: Slot, claim: SlotRequest) -> None:
+        """Lets further requests of the same borrower join a connection that is ready for work."""
+        slot.sharers = (claim,)
+        slot.joinable_until = time.monotonic() + JOIN_S
+        self._serve()
+
+    def give_back(self, slot: Slot, claim: SlotRequest, verdict: Verdict) -> None:
+        """Ends a loan. After its last borrower the connection returns to the pool, if all have found it sound."""
+        if verdict != "sound" and slot.verdict != "dead":
+            slot.verdict = verdict
+        if slot.sharers:
+            slot.sharers = tuple(other for other in slot.sharers if other is not claim)
+        if slot.sharers:
+            self._lent[slot] = slot.sharers[0]
+            self._serve()
+            return
+        if slot.verdict != "sound":
+            self.discard(slot, is_dead=slot.verdict == "dead")
+            return
         slot.idle_since = self._last_turn = time.monotonic()
         self._end_loan(slot)
         self._keep(slot)
@@ -358,9 +378,11 @@ class ServerPool:
     def _grant(self, claims: list[SlotRequest]) -> None:
         shares = None
         for claim in claims:
-            if claim.granted.done() or claim.use.loans >= claim.use.size:
+            if claim.granted.done():
                 continue
-            if claim.use.is_reserved:
+            if claim.use.loans >= claim.use.size:
+                slot = None
+            elif claim.use.is_reserved:
                 slot = self._find_slot(claim, is_exempt=True)
             else:
                 shares = shares or Shares(self._lent.values(), self._limit, extra=self._count_extra())
@@ -373,6 +395,18 @@ class ServerPool:
                 claim.since = time.monotonic()
                 shares = None
                 claim.granted.set_result(slot)
+            elif claim.share < 1:
+                self._join(claim)
+
+    def _join(self, claim: SlotRequest) -> None:
+        """Adds a request to the least loaded connection of its borrower that has room for it, if there is one."""
+        now = time.monotonic()
+        slot = min((slot for slot in self._lent if slot.has_room_for(claim, now)), key=Slot.load, default=None)
+        if slot is not None:
+            self._claims.remove(claim)
+            slot.sharers += (claim,)
+            claim.since = now
+            claim.granted.set_result(slot)
 
     def _find_slot(self, claim: SlotRequest, *, is_exempt: bool) -> Slot | None:
         """Finds a connection for a request: an idle one, or else an empty slot in which to open one. Returns None if

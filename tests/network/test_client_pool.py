@@ -169,3 +169,47 @@ async def test_an_old_client_is_replaced_unless_it_never_expires(
     monkeypatch.setattr("esb.network.client_pool.MAX_AGE_S", 0)
     async with Library().pool(idle_timeout=idle_timeout) as pool:
         assert [await use(pool), await use(pool)] == [1, 2 if is_too_old else 1]
+
+
+async def test_loans_share_a_client_as_far_as_their_shares_fit_and_the_last_one_closes_a_spent_client() -> None:
+    library = Library()
+
+    async def borrow_half() -> int:
+        async with pool.borrow(share=0.5) as loan:
+            return loan.client
+
+    async with library.pool(size=1) as pool:
+        async with pool.borrow(share=0.5) as first:
+            async with pool.borrow(share=0.5) as second:
+                third = asyncio.create_task(borrow_half())
+                await asyncio.sleep(0)
+                assert (second.client, third.done()) == (first.client, False)
+                second.discard()
+            await asyncio.sleep(0)
+            assert (library.open, third.done()) == ({1}, False)
+        assert await third == 2
+
+
+async def test_a_client_that_has_been_shared_for_long_returns_to_its_pool(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def borrow_half() -> None:
+        async with pool.borrow(share=0.5):
+            pass
+
+    monkeypatch.setattr("esb.network.server_pool.JOIN_S", 0.0)
+    async with Library().pool(size=1) as pool:
+        async with pool.borrow(share=0.5):
+            second = asyncio.create_task(borrow_half())
+            await asyncio.sleep(0)
+            assert not second.done()
+        await second
+
+
+async def test_a_shared_client_returns_when_a_loan_is_cancelled_just_after_it_was_granted() -> None:
+    async with Library().pool(size=1) as pool:
+        async with pool.borrow(share=0.5):
+            async with pool.borrow(share=0.5):
+                waiting = asyncio.create_task(pool.borrow(share=0.5).__aenter__())
+                await asyncio.sleep(0)
+            waiting.cancel()
+        await asyncio.wait([waiting])
+        assert await use(pool) == 1

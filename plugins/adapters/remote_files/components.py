@@ -11,6 +11,7 @@ from typing import Any, Final
 from esb_plugins.adapters.remote_files import source, target
 from esb_plugins.adapters.remote_files.address import resolve
 from esb_plugins.adapters.remote_files.options import (
+    SFTP_REQUESTS,
     FtpOptions,
     FtpSourceOptions,
     FtpTargetOptions,
@@ -244,6 +245,7 @@ def _target(name: str, about: str, options: type[Any], library: str, server: str
         responds=lambda options: "no",
         locations=lambda options: _locations(options, path_pattern(options.url, options.name)),
         open=open_target,
+        concurrency=SFTP_REQUESTS if name == "sftp" else None,
         trusted=True,
         check=check_options,
         check_secret=_check_secret,

@@ -24,6 +24,10 @@ class DelayedFiles:
         """Whether a file would overtake an unfinished one."""
         return file.mtime > self._latest
 
+    def may_fall_behind(self, file: RemoteFile) -> bool:
+        """Whether an older file that turns out to be unfinished would change the fate of this one."""
+        return latest_readable([file.mtime], self._order) < math.inf and not self.is_behind(file)
+
     def add(self, file: RemoteFile, needed: NeededEnd) -> None:
         """Delays a file until it needs another end. Without a `needed` end it waits behind the others."""
         if needed:

@@ -1,10 +1,12 @@
 """Moves or deletes a file on the server after its message is stored or refused."""
 
+import asyncio
 import re
 from collections import deque
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import suppress
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 from posixpath import basename, join
 from zoneinfo import ZoneInfo
@@ -12,6 +14,8 @@ from zoneinfo import ZoneInfo
 from esb_plugins.adapters.remote_files.address import is_relative, resolve
 from esb_plugins.adapters.remote_files.download import measure
 from esb_plugins.adapters.remote_files.options import SourceOptions, address_of
+from esb_plugins.adapters.remote_files.overlap import NameLocks, overlap
+from esb_plugins.adapters.remote_files.pooling import count_files_at_once
 from esb_plugins.adapters.remote_files.remote_file import RemoteFile
 from esb_plugins.adapters.remote_files.session import CHUNK_BYTES, Refused, Session, chunks_of
 from esb_plugins.file_kit.bad_files import BadFiles
@@ -28,6 +32,7 @@ MAX_PENDING_DELETES = 10_000
 """Files that wait to be deleted. They count towards the entries of a listing."""
 MAX_COPIES = 100_000
 """Files that are remembered because they were copied to `done` or `bad`, and could not be deleted."""
+_TOO_MANY = "has too many files of this name"
 
 
 class Moved(Struct, frozen=True):
@@ -56,6 +61,10 @@ class Disposal:
         self._moved: deque[Moved] = deque()
         self._existing: set[str] = set()
         self._copies: dict[RemoteFile, str] = {}
+        self._done_names = NameLocks()
+        """Held from the test of a name until the file has it: `a-2.csv` may be listed, or be the second `a.csv`."""
+        self._writing_bad = asyncio.Lock()
+        self._making_folder = asyncio.Lock()
         self.bad_files = BadFiles(context)
         self.grown: dict[str, str] = {}
         self.pending = 0
@@ -72,10 +81,7 @@ class Disposal:
     async def finish(self, session: Session, file: RemoteFile, message: str) -> None:
         """Moves or deletes a file that is stored as this message, with the size that was read."""
         if self._options.after == "move":
-            path = self._copies.get(file.identity)
-            if path is None:
-                _, path = await _last_paths(session, await self._folder(session, self._options.done, file), file.name)
-            await self._move(session, file, file.path, path)
+            path = await self._move_to_done(session, file)
             if not file.version:  # an object cannot grow
                 due = self._clock.now() + RECHECK_FACTOR * self._options.settled_s
                 self._moved.append(Moved(file, path, message, due))
@@ -92,6 +98,20 @@ class Disposal:
                 self.pending += 1
             else:
                 await remove_file(session, file.path)
+
+    async def _move_to_done(self, session: Session, file: RemoteFile) -> str:
+        """Moves a file to the first free name in `done`, and returns its new path."""
+        if (copy := self._copies.get(file.identity)) is not None:
+            await self._move(session, file, file.path, copy)
+            return copy
+        folder = await self._folder(session, self._options.done, file)
+        with suppress(TooManyFiles):
+            async for path in remote_names_to_try(join(folder, file.name), partial(_is_used, session)):
+                async with self._done_names.lock_for(path):
+                    if not await _is_used(session, path):
+                        await self._move(session, file, file.path, path)
+                        return path
+        raise Refused(f"{folder} {_TOO_MANY}")
 
     async def _move(self, session: Session, file: RemoteFile, path: str, new_path: str) -> None:
         """Moves a file that is at `path`. Raises Refused if it is still there.
@@ -133,8 +153,9 @@ class Disposal:
     ) -> str:
         """Moves a file, which is at `path` if that is given, to `bad` with its reason. Returns its new path."""
         copy = self._copies.get(file.identity)
-        new_path = copy or await self._write_reason(session, file, file.name, reason, is_held)
-        await self._move(session, file, path or file.path, new_path)
+        async with self._writing_bad:
+            new_path = copy or await self._write_reason(session, file, file.name, reason, is_held)
+            await self._move(session, file, path or file.path, new_path)
         self._log.warning(REFUSAL_LOG_TEXT, display_name(new_path))
         return new_path
 
@@ -143,8 +164,9 @@ class Disposal:
     ) -> None:
         """Writes a member of an archive into `bad`, with its reason."""
         assert isinstance(member.body, Path)
-        path = await self._write_reason(session, archive, fit_name(name, ""), reason, is_held)
-        await session.upload(path, self._chunks(member.body))
+        async with self._writing_bad:
+            path = await self._write_reason(session, archive, fit_name(name, ""), reason, is_held)
+            await session.upload(path, self._chunks(member.body))
         self._log.warning(REFUSAL_LOG_TEXT, display_name(path))
 
     async def return_rows(
@@ -160,12 +182,14 @@ class Disposal:
         the newest file of that name, if they include its rows."""
         if not parts.rejected:
             return
-        for bad_name, content in rejected_files(name, parts.rejected, parts.format, parts.spelling).items():
-            newest, path = await _last_paths(session, await self._folder(session, self._options.bad, file), bad_name)
-            if extends and newest and await _is_included(session, newest, content):
-                path = newest
-                await session.remove(path)
-            await session.upload(path, chunks_of(content))
+        async with self._writing_bad:
+            for bad_name, content in rejected_files(name, parts.rejected, parts.format, parts.spelling).items():
+                folder = await self._folder(session, self._options.bad, file)
+                newest, path = await _last_paths(session, folder, bad_name)
+                if extends and newest and await _is_included(session, newest, content):
+                    path = newest
+                    await session.remove(path)
+                await session.upload(path, chunks_of(content))
 
     async def _write_reason(self, session: Session, file: RemoteFile, name: str, reason: str, is_held: bool) -> str:
         """Writes the reason for a refused file into `bad`, and returns the path that the file is to get there."""
@@ -196,11 +220,16 @@ class Disposal:
         """Moves files that have grown in `done` to `bad`: their sender had paused for longer than `settled`."""
         self._existing.clear()
         self.grown = {path: reason for path, reason in self.grown.items() if await session.size(path) is not None}
+        await overlap(self._take_due(), partial(self._recheck_moved, session), count_files_at_once(self._options))
+
+    def _take_due(self) -> Iterator[Moved]:
         while self._moved and self._moved[0].due <= self._clock.now():
-            moved = self._moved.popleft()
-            size = await _true_size(session, moved.path, moved.file.size)
-            if size is not None and size > moved.file.size:
-                await self._refuse_grown(session, moved.file, moved.path, size, f"message {moved.message}")
+            yield self._moved.popleft()
+
+    async def _recheck_moved(self, session: Session, moved: Moved) -> None:
+        size = await _true_size(session, moved.path, moved.file.size)
+        if size is not None and size > moved.file.size:
+            await self._refuse_grown(session, moved.file, moved.path, size, f"message {moved.message}")
 
     async def _refuse_grown(
         self, session: Session, file: RemoteFile, path: str, size: int, message: str = "its message"
@@ -219,9 +248,10 @@ class Disposal:
         """Returns the path of `done` or `bad` for a file, and creates the folder if necessary."""
         today = datetime.fromtimestamp(self._clock.now(), self._zone).date().isoformat()
         folder = resolve(name.replace(TODAY_PLACEHOLDER, today), session.home, file.folder)
-        if folder not in self._existing:
-            await session.make_folder(folder)
-            self._existing.add(folder)
+        async with self._making_folder:
+            if folder not in self._existing:
+                await session.make_folder(folder)
+                self._existing.add(folder)
         return folder
 
 
@@ -241,6 +271,10 @@ async def _exists(session: Session, path: str) -> bool:
     with suppress(Refused):
         return await session.size(path) is not None
     return False
+
+
+async def _is_used(session: Session, path: str) -> bool:
+    return await session.size(path) is not None
 
 
 async def _true_size(session: Session, path: str, stored: int) -> int | None:
@@ -268,14 +302,11 @@ async def _last_paths(session: Session, folder: str, name: str) -> tuple[str, st
 
     The first is "" if the name is not in use. Raises Refused when no number is free.
     """
-
-    async def is_used(path: str) -> bool:
-        return await session.size(path) is not None
-
+    is_used = partial(_is_used, session)
     newest = ""
     with suppress(TooManyFiles):
         async for path in remote_names_to_try(join(folder, name), is_used, earlier="last"):
             if not await is_used(path):
                 return newest, path
             newest = path
-    raise Refused(f"{folder} has too many files of this name")
+    raise Refused(f"{folder} {_TOO_MANY}")

@@ -23,6 +23,8 @@ from esb import Duration, FolderTemplate, NameTemplate, OptionError, Secret, Siz
 _FINGERPRINT: Final = re.compile(r"(?<!\S)SHA256:[A-Za-z0-9+/]{43}(?==?(?!\S))")
 _PUBLIC_KEY: Final = re.compile(r"(?<!\S)AAAA(?:[A-Za-z0-9+/]{4}){8,}(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?(?!\S)")
 DEFAULT_SETTLED_S: Final = 10.0
+SFTP_REQUESTS: Final = 16
+OBJECT_REQUESTS: Final = 8
 
 
 class ServerOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
@@ -35,6 +37,11 @@ class ServerOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tru
     password: Secret | None = None
     connect: Duration = Duration(20)
     answer_timeout: Duration = Duration(60)
+
+    @property
+    def requests_per_session(self) -> int:
+        """How many operations one session of the protocol can carry at a time."""
+        return 1
 
 
 class SourceOptions(ServerOptions, frozen=True, kw_only=True):
@@ -95,6 +102,10 @@ class ObjectSourceOptions(SourceOptions, frozen=True, kw_only=True):
     base: str = ""
 
     @property
+    def requests_per_session(self) -> int:
+        return OBJECT_REQUESTS
+
+    @property
     def is_atomic(self) -> bool:
         return True
 
@@ -133,6 +144,10 @@ class SftpSourceOptions(SourceOptions, frozen=True, kw_only=True):
     passphrase: Secret | None = None
     legacy: bool = False
 
+    @property
+    def requests_per_session(self) -> int:
+        return SFTP_REQUESTS
+
 
 class SftpTargetOptions(TargetOptions, frozen=True, kw_only=True):
     """The options of the target `sftp`."""
@@ -142,6 +157,10 @@ class SftpTargetOptions(TargetOptions, frozen=True, kw_only=True):
     passphrase: Secret | None = None
     legacy: bool = False
     mode: str | None = None
+
+    @property
+    def requests_per_session(self) -> int:
+        return SFTP_REQUESTS
 
 
 class FtpSourceOptions(SourceOptions, frozen=True, kw_only=True):

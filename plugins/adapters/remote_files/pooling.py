@@ -1,27 +1,89 @@
 """Borrows sessions from the pool that all sources and targets of one login share."""
 
+import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import aclosing, asynccontextmanager
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager
 from functools import cache
 from posixpath import join
 from typing import Final
 
 from esb_plugins.adapters.remote_files.options import ServerOptions, SourceOptions, TargetOptions, address_of
-from esb_plugins.adapters.remote_files.session import UNKNOWN_SIZE, Entry, Login, Refused, Session, Sink
+from esb_plugins.adapters.remote_files.session import (
+    CHUNK_BYTES,
+    UNKNOWN_SIZE,
+    CarriesSeveral,
+    Entry,
+    Login,
+    Refused,
+    Session,
+    Sink,
+)
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb import ClientPool, Context, Delivery, MaybeSent, Occupied, PoolServer, Rejected
+from esb import ClientPool, Context, Delivery, DeliveryError, MaybeSent, Occupied, PoolServer, Rejected, Unavailable
 
 MAX_SESSIONS: Final = 8
-MAX_SESSIONS_OF_A_TARGET: Final = 2
+MAX_SESSIONS_OF_A_USE: Final = 2
+"""The sessions of one source or target."""
+SMALL_FILE_BYTES: Final = 65_536
+"""A poll need not remember such a size: the file takes no more of a session than any request."""
 LONG_TRANSFER_BYTES: Final = 10_000_000
+OVERLOAD_S: Final = 3600.0
+"""For so long a session carries one operation, after its server has failed with several."""
 
 
-class Sessions(Struct, frozen=True):
-    """Lends sessions from the shared pool to one source or target."""
+def count_files_at_once(options: ServerOptions) -> int:
+    """Returns for how many files a source makes requests at a time: on one session if it can, else on several."""
+    return max(options.requests_per_session, MAX_SESSIONS_OF_A_USE)
 
-    pool: ClientPool[Login]
+
+class SecondLoginFailed(Unavailable):
+    """A source has got no session beside the one that it is using."""
+
+
+class _Connector(Struct):
+    """Logs in for one source or target, which has `borrowers` at work on its other sessions."""
+
+    log_in: Callable[[], Awaitable[Login]]
+    is_source: bool
+    borrowers: int = 0
+
+    @asynccontextmanager
+    async def connect(self) -> AsyncIterator[Login]:
+        is_second = self.is_source and self.borrowers > 0
+        try:
+            login = await self.log_in()
+        except DeliveryError as error:
+            if is_second:  # a server at its limit may answer as to a wrong password
+                raise SecondLoginFailed(str(error)) from error
+            raise
+        async with aclosing(login):
+            yield login
+
+
+class Sessions:
+    """Lends sessions from the shared pool to one source or target. Small transfers share a session."""
+
+    def __init__(
+        self, log_in: Callable[[], Awaitable[Login]], options: SourceOptions | TargetOptions, context: Context
+    ) -> None:
+        self._connector = _Connector(log_in, is_source=isinstance(options, SourceOptions))
+        self._clock = context.clock
+        self._requests = options.requests_per_session
+        self._overloaded_until = 0.0
+        self._poll_room = asyncio.Semaphore(count_files_at_once(options))
+        self._may_log_in_twice = not self._connector.is_source or self._requests == 1
+        stated = options.connections if isinstance(options, TargetOptions) else None
+        self.pool: ClientPool[Login] = ClientPool(
+            replace(context, every=None),  # as polls, all busy sources would take turns on one session
+            self._connector.connect,
+            size=stated or (MAX_SESSIONS_OF_A_USE if self._may_log_in_twice else 1),
+            server=_server_of(options, context),
+            sharing="reserved" if stated else "shared",
+            reset=lambda login: login.reset(),
+            ping=lambda login: login.ping(),
+        )
 
     @asynccontextmanager
     async def session(self, *deliveries: Delivery, size: int = 0) -> AsyncIterator[Session]:
@@ -32,15 +94,50 @@ class Sessions(Struct, frozen=True):
         """
         # If the server allows one session, none can be kept free for short work.
         is_long = _is_long(size) and self.pool.server_limit() > 1
-        async with self.pool.borrow(*deliveries, is_long=is_long) as loan:
+        async with self.pool.borrow(*deliveries, is_long=is_long, share=self._share_for(size)) as loan:
+            self._connector.borrowers += 1
+            is_cut = False
             try:
                 yield loan.client
             except Refused, Rejected, MaybeSent, Occupied:
                 loan.keep()
                 raise
             except OSError as error:  # a file that is too large, or a full disk, does not concern the other sessions
-                loan.discard(is_dead=isinstance(error, ConnectionError | TimeoutError))
+                is_cut = isinstance(error, ConnectionError | TimeoutError)
+                loan.discard(is_dead=is_cut)
                 raise
+            except asyncio.CancelledError:  # by the timeout of a target
+                is_cut = True
+                raise
+            finally:
+                self._connector.borrowers -= 1
+                is_overloaded = isinstance(loan.client, CarriesSeveral) and loan.client.is_overloaded
+                if is_overloaded or (is_cut and self._connector.borrowers):
+                    self._overloaded_until = self._clock.now() + OVERLOAD_S
+
+    def _share_for(self, size: int) -> float:
+        """Returns the part of a session that a transfer takes.
+
+        Together they have at most CHUNK_BYTES, so that none waits longer for an answer than a large file does.
+        """
+        if _is_long(size) or self._clock.now() < self._overloaded_until:
+            return 1.0
+        return min(max(1 / self._requests, size / CHUNK_BYTES), 1.0)
+
+    @asynccontextmanager
+    async def poll_session(self, size: int = 0) -> AsyncIterator[Session]:
+        """Borrows a session for one operation of a source. After a failed second login the source keeps to one."""
+        async with AsyncExitStack() as stack:
+            await stack.enter_async_context(self._poll_room)
+            try:
+                session = await stack.enter_async_context(self.session(size=size))
+            except SecondLoginFailed:
+                if not self._may_log_in_twice:
+                    raise
+                self._may_log_in_twice = False
+                await self._poll_room.acquire()  # the second place stays taken
+                session = await stack.enter_async_context(self.session(size=size))
+            yield session
 
     async def begin_poll(self) -> Session:
         """Checks that a login is possible, and returns the session for one poll."""
@@ -60,43 +157,44 @@ class PollSession:
         self._large_sizes: dict[str, int] = {}
 
     async def entries(self, folder: str, is_dated: Callable[[str], bool], /) -> list[Entry]:
-        async with self._sessions.session() as session:
+        async with self._sessions.poll_session() as session:
             entries = await session.entries(folder, is_dated)
-        self._large_sizes.update((join(folder, entry.name), entry.size) for entry in entries if _is_long(entry.size))
+        large = (entry for entry in entries if entry.size > SMALL_FILE_BYTES or _is_long(entry.size))
+        self._large_sizes.update((join(folder, entry.name), entry.size) for entry in large)
         return entries
 
     async def real_folder(self, folder: str, /) -> str:
-        async with self._sessions.session() as session:
+        async with self._sessions.poll_session() as session:
             return await session.real_folder(folder)
 
     async def size(self, path: str, /) -> int | None:
-        async with self._sessions.session() as session:
+        async with self._sessions.poll_session() as session:
             return await session.size(path)
 
     async def download(self, path: str, sink: Sink, /) -> None:
-        async with self._sessions.session(size=self._large_sizes.get(path, 0)) as session:
+        async with self._sessions.poll_session(size=self._large_sizes.get(path, 0)) as session:
             await session.download(path, sink)
 
     async def upload(self, path: str, chunks: AsyncIterator[bytes], offset: int = 0, /) -> None:
-        async with self._sessions.session() as session:
+        async with self._sessions.poll_session() as session:
             await session.upload(path, chunks, offset)
 
     async def rename(self, path: str, new_path: str, /) -> None:
-        async with self._sessions.session() as session:
+        async with self._sessions.poll_session() as session:
             await session.rename(path, new_path)
         if path in self._large_sizes:
             self._large_sizes[new_path] = self._large_sizes.pop(path)
 
     async def replace(self, path: str, new_path: str, /) -> None:
-        async with self._sessions.session() as session:
+        async with self._sessions.poll_session() as session:
             await session.replace(path, new_path)
 
     async def remove(self, path: str, /) -> None:
-        async with self._sessions.session() as session:
+        async with self._sessions.poll_session() as session:
             await session.remove(path)
 
     async def make_folder(self, path: str, /) -> None:
-        async with self._sessions.session() as session:
+        async with self._sessions.poll_session() as session:
             await session.make_folder(path)
 
 
@@ -133,21 +231,6 @@ async def open_sessions(
     log_in: Callable[[], Awaitable[Login]], options: SourceOptions | TargetOptions, context: Context
 ) -> AsyncIterator[Sessions]:
     """Opens the access of one source or target to the pool of its login."""
-
-    @asynccontextmanager
-    async def connect() -> AsyncIterator[Login]:
-        async with aclosing(await log_in()) as login:
-            yield login
-
-    stated = options.connections if isinstance(options, TargetOptions) else None
-    pool = ClientPool(
-        replace(context, every=None),  # as polls, all busy sources would take turns on one session
-        connect,
-        size=stated or MAX_SESSIONS_OF_A_TARGET,
-        server=_server_of(options, context),
-        sharing="reserved" if stated else "shared",
-        reset=lambda login: login.reset(),
-        ping=lambda login: login.ping(),
-    )
-    async with pool:
-        yield Sessions(pool)
+    sessions = Sessions(log_in, options, context)
+    async with sessions.pool:
+        yield sessions

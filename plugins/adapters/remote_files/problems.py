@@ -29,6 +29,15 @@ class Problems:
         self.found.append(f"{display_name(path)} {problem}")
 
     @contextmanager
+    def sorting(self) -> Iterator[None]:
+        """Sorts the problems that the block finds, so that the status does not depend on which answer came first."""
+        start = len(self.found)
+        try:
+            yield
+        finally:
+            self.found[start:] = sorted(self.found[start:])
+
+    @contextmanager
     def reporting(self, path: str, problem: str) -> Iterator[None]:
         """Reports a refusal that concerns one file or subfolder. The others are not affected."""
         try:

@@ -4,6 +4,7 @@ The source may have no right to write on the server, so the copies are in its ch
 are files in the data folder.
 """
 
+import asyncio
 import os
 import shutil
 import tempfile
@@ -82,6 +83,7 @@ class SeenFiles:
         self._copies: dict[tuple[str, str], list[_Copy]] = {}
         self._listed: Collection[RemoteFile] = ()
         self._saved_bytes = 0
+        self._copying = asyncio.Lock()
         self._is_changed = False
         self._data_folder = context.folder.absolute() / context.data_folder
         self._own_folder = self._data_folder / COPIES_FOLDER / quote(context.name, safe="")
@@ -138,11 +140,12 @@ class SeenFiles:
         has_copy = await self._review(replace(item, file=listed), is_waiting=True)
         if has_copy:
             return
-        fits = self._saved_bytes + item.size <= MAX_SAVED_BYTES
-        body = await self._context.thread(_read_all if fits else self._copy_to_file, item.message.body)
         source_id = f"{identity}/{item.name}/{item.sha256}"
-        message = replace(item.message, body=body, source_id=source_id, can_reject=False)
-        self._add(_Copy(listed, message, seen_at=self._context.clock.now()))
+        async with self._copying:
+            fits = self._saved_bytes + item.size <= MAX_SAVED_BYTES
+            body = await self._context.thread(_read_all if fits else self._copy_to_file, item.message.body)
+            message = replace(item.message, body=body, source_id=source_id, can_reject=False)
+            self._add(_Copy(listed, message, seen_at=self._context.clock.now()))
         self._is_changed = True
 
     async def submit_replaced(self, stored: StoredFiles, accept: Accept) -> None:

@@ -1,7 +1,7 @@
 """Decides which files on a server a source reads."""
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 
 from esb_plugins.adapters.remote_files.options import SourceOptions
 from esb_plugins.adapters.remote_files.remote_file import RemoteFile
@@ -31,9 +31,13 @@ class Selection:
     def reads(self, name: str) -> bool:
         return file_names.matches(name, self._options.match) and not self.is_marker(name)
 
-    def in_order(self, files: Sequence[RemoteFile]) -> list[RemoteFile]:
-        """Sorts the files of one folder by name. Files that were renamed earlier come first."""
-        return sort_in_parts(files, key=lambda file: (not file.claim, file.name, file.mtime))
+    def in_order(self, files: Sequence[RemoteFile], begun: Container[RemoteFile] = ()) -> list[RemoteFile]:
+        """Sorts the files of one folder by name. Files that were renamed or `begun` earlier come first."""
+
+        def rank(file: RemoteFile) -> tuple[bool, str, bool, float]:
+            return not (file.claim or file in begun), file.name, not file.claim, file.mtime
+
+        return sort_in_parts(files, key=rank)
 
     def releases(self, files: Sequence[RemoteFile], unsettled: Sequence[RemoteFile]) -> list[Release]:
         """Pairs each marker file of one folder with the data files that it declares complete.

@@ -40,6 +40,10 @@ class Refused(Exception):
         return error if self.summary == str(self) else error.quoting(str(self), is_cause=False)
 
 
+class Missing(Refused):
+    """There is no such file or folder."""
+
+
 class InUse(Refused):
     """Another program has the file open. A source waits for it."""
 
@@ -59,8 +63,10 @@ class Entry(Struct, frozen=True):
 
 
 class Session(Protocol):
-    """The files of a server, for one operation at a time. Paths are absolute. Each operation raises `Refused`, or
-    OSError when the connection is lost or the server is silent."""
+    """The files of a server, for as many operations at a time as the `requests_per_session` of its options.
+
+    Paths are absolute. Each operation raises `Refused`, or OSError when the connection is lost or the server is silent.
+    """
 
     home: str
 
@@ -123,6 +129,16 @@ class SetsModes(Protocol):
 
     def with_mode(self, mode: int, /) -> Session:
         """The same session, whose new files and folders get their permissions from this mode."""
+        ...
+
+
+@runtime_checkable
+class CarriesSeveral(Protocol):
+    """A session that carries several operations at a time."""
+
+    @property
+    def is_overloaded(self) -> bool:
+        """Whether its server has refused an operation because of the others."""
         ...
 
 

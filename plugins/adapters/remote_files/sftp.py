@@ -7,8 +7,8 @@ import re
 import stat
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
-from dataclasses import dataclass, replace
-from functools import lru_cache
+from dataclasses import dataclass, field, replace
+from functools import lru_cache, partial
 from posixpath import dirname, join
 from typing import Any, Final
 
@@ -22,11 +22,13 @@ from asyncssh.constants import (
 from asyncssh.public_key import get_default_public_key_algs
 from esb_plugins.adapters.remote_files.address import Address
 from esb_plugins.adapters.remote_files.options import SftpOptions, address_of, pinned_fingerprints
+from esb_plugins.adapters.remote_files.overlap import Turns
 from esb_plugins.adapters.remote_files.session import (
     CHUNK_BYTES,
     UNKNOWN_SIZE,
     Entry,
     Login,
+    Missing,
     Refused,
     Sink,
     check_count,
@@ -71,13 +73,18 @@ class SftpSession:
     home: str
     _seconds: float
     _mode: int | None = None
+    _turns: Turns = field(default_factory=Turns)
+
+    @property
+    def is_overloaded(self) -> bool:
+        return self._turns.is_overloaded
 
     def with_mode(self, mode: int, /) -> SftpSession:
         return replace(self, _mode=mode)
 
     async def entries(self, folder: str, is_dated: Callable[[str], bool], /) -> list[Entry]:
         found = []
-        for item in await self._listing(folder):
+        for item in await self._turns.ask(partial(self._listing, folder)):
             found.append(item if isinstance(item, Entry) else await self._entry(folder, item, is_dated))
             await share_loop(len(found))
         return await process_listing(len(found), inside, folder, found)
@@ -111,7 +118,7 @@ class SftpSession:
                 kind = _TYPES[letters[1]]
         if kind == FILEXFER_TYPE_UNKNOWN or (kind == FILEXFER_TYPE_REGULAR and attrs.size is None and is_dated(name)):
             with suppress(Refused):
-                asked = await self._call(self._client.lstat(os.fsencode(join(folder, name))))
+                asked = await self._ask(self._client.lstat, join(folder, name))
                 kind = asked.type if kind == FILEXFER_TYPE_UNKNOWN else kind
                 attrs = asked if asked.size is not None and attrs.size is None else attrs
         if kind == FILEXFER_TYPE_UNKNOWN:
@@ -141,11 +148,9 @@ class SftpSession:
 
     async def size(self, path: str, /) -> int | None:
         try:
-            size = (await self._call(self._client.lstat(os.fsencode(path)))).size
-        except Refused as error:
-            if isinstance(error.__cause__, asyncssh.SFTPNoSuchFile | asyncssh.SFTPNoSuchPath):
-                return None
-            raise
+            size = (await self._ask(self._client.lstat, path)).size
+        except Missing:
+            return None
         return UNKNOWN_SIZE if size is None else size
 
     async def download(self, path: str, sink: Sink, /) -> None:
@@ -153,15 +158,19 @@ class SftpSession:
 
         It begins with one request, so that a small file causes few requests behind its end.
         """
-        async with self._open(path, "rb") as file:
-            offset = 0
-            count = min(file.read_len or _FIRST_READ_BYTES, CHUNK_BYTES)
-            while True:
-                if chunk := await self._read(file, offset, count):
-                    await sink(chunk)
-                if len(chunk) < count:
-                    return
-                offset, count = offset + count, min(8 * count, CHUNK_BYTES)
+        is_whole = False
+        try:
+            async with self._open(path, "rb") as file:
+                offset = 0
+                count = min(file.read_len or _FIRST_READ_BYTES, CHUNK_BYTES)
+                while not is_whole:
+                    if chunk := await self._read(file, offset, count):
+                        await sink(chunk)
+                    is_whole = len(chunk) < count
+                    offset, count = offset + count, min(8 * count, CHUNK_BYTES)
+        except ConnectionError:
+            if not is_whole:  # otherwise only the closing has failed, at which some servers delete the file
+                raise
 
     async def _read(self, file: Any, offset: int, count: int) -> bytes:
         """Reads `count` bytes of an open file from `offset` on.
@@ -181,7 +190,7 @@ class SftpSession:
     async def upload(self, path: str, chunks: AsyncIterator[bytes], offset: int = 0, /) -> None:
         if self._mode is not None and not self._mode & stat.S_IWUSR:
             with suppress(Refused):  # an earlier attempt may have left a file that cannot be written
-                await self._set_mode(path, self._mode | stat.S_IWUSR)
+                await self._turns.ask(partial(self._set_mode, path, self._mode | stat.S_IWUSR))
         async with self._open(path, "r+b" if offset else "wb", permissions=self._mode) as file:
             if self._mode is not None:
                 await self._set_mode_or_remove(path, self._mode)
@@ -191,26 +200,26 @@ class SftpSession:
             await self._call(_if_supported(file.fsync()))
 
     async def rename(self, path: str, new_path: str, /) -> None:
-        await self._call(self._client.rename(os.fsencode(path), os.fsencode(new_path)))
+        await self._ask(self._client.rename, path, new_path)
 
     async def replace(self, path: str, new_path: str, /) -> None:
-        if not await self._call(_if_supported(self._client.posix_rename(os.fsencode(path), os.fsencode(new_path)))):
+        if not await self._ask(lambda old, new: _if_supported(self._client.posix_rename(old, new)), path, new_path):
             if await self.size(new_path) is not None:
                 await self.remove(new_path)
             await self.rename(path, new_path)
 
     async def remove(self, path: str, /) -> None:
-        await self._call(self._client.remove(os.fsencode(path)))
+        await self._ask(self._client.remove, path)
 
     async def make_folder(self, path: str, /) -> None:
         if await self.size(path) is not None:
             return
         if self._mode is not None and dirname(path) != path:
             await self.make_folder(dirname(path))
-        await self._call(self._client.makedirs(os.fsencode(path), exist_ok=True))
+        await self._ask(partial(self._client.makedirs, exist_ok=True), path)
         if self._mode is not None:
-            created = await self._call(self._client.stat(os.fsencode(path)))
-            await self._set_mode(path, folder_mode(self._mode, created.permissions or 0))
+            created = await self._ask(self._client.stat, path)
+            await self._turns.ask(partial(self._set_mode, path, folder_mode(self._mode, created.permissions or 0)))
 
     async def _set_mode(self, path: str, mode: int) -> None:
         """Sets the permissions of a file or folder. Raises Refused.
@@ -231,7 +240,7 @@ class SftpSession:
             await self._set_mode(path, mode)
         except Refused:
             with suppress(Refused):
-                await self.remove(path)
+                await self._call(self._client.remove(os.fsencode(path)))  # the open file has the turn
             raise
 
     async def ping(self) -> None:
@@ -251,14 +260,22 @@ class SftpSession:
         The file is not closed after a fault of the connection, because that would wait for the server again.
         """
         attrs = asyncssh.SFTPAttrs(permissions=permissions)
-        file = await self._call(self._client.open(os.fsencode(path), mode, attrs, encoding=None))
-        try:
-            yield file
-        except Refused:
-            with suppress(Refused):
-                await self._call(file.close())
-            raise
-        await self._call(file.close())
+
+        async def open_file() -> Any:
+            return await self._call(self._client.open(os.fsencode(path), mode, attrs, encoding=None))
+
+        async with self._turns.beginning_with(open_file) as file:
+            try:
+                yield file
+            except Refused:
+                with suppress(Refused):
+                    await self._call(file.close())
+                raise
+            await self._call(file.close())
+
+    async def _ask[T](self, request: Callable[..., Awaitable[T]], *paths: str) -> T:
+        """Makes a request about these paths as an operation of its own. Raises like `_call`."""
+        return await self._turns.ask(lambda: self._call(request(*map(os.fsencode, paths))))
 
     async def _call[T](self, request: Awaitable[T]) -> T:
         """Awaits a request within the time limit. Raises Refused for a refusal, and OSError for a broken connection."""
@@ -274,7 +291,8 @@ def to_refusal(error: asyncssh.SFTPError) -> Refused:
     """Returns the refusal for a status of the server. Any other text than its usual name is the server's own words."""
     name = _STATUS_NAMES.get(error.code, f"status {error.code}")
     is_usual = error.reason.lower() == name
-    return Refused(error.reason[:200], summary=error.reason if is_usual else name)
+    kind = Missing if isinstance(error, asyncssh.SFTPNoSuchFile | asyncssh.SFTPNoSuchPath) else Refused
+    return kind(error.reason[:200], summary=error.reason if is_usual else name)
 
 
 async def _read_range(file: Any, offset: int, count: int) -> bytes:

@@ -15,6 +15,7 @@ from esb_plugins.adapters.remote_files.session import (
     Entry,
     InUse,
     Login,
+    Missing,
     Refused,
     Sink,
     check_count,
@@ -55,10 +56,6 @@ _LOGIN_REFUSED: Final = {
 }  # fmt: skip
 _SESSION_ENDED: Final = {0xC0000008, 0xC00000C9, 0xC0000128, 0xC0000203, 0xC000035C}
 """The server has closed the file, the share or the session."""
-
-
-class Missing(Refused):
-    """There is no such file or folder."""
 
 
 class SmbSession:

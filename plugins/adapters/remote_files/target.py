@@ -1,15 +1,13 @@
 """The target: uploads a delivery under a temporary name and renames the complete file, or writes it under its name."""
 
-import asyncio
-import unicodedata
 from collections.abc import AsyncIterator
 from contextlib import suppress
 from posixpath import dirname, join
 from typing import Final, Literal
-from weakref import WeakValueDictionary
 
 from esb_plugins.adapters.remote_files.address import resolve
 from esb_plugins.adapters.remote_files.options import TargetOptions, address_of, mode_of
+from esb_plugins.adapters.remote_files.overlap import NameLocks
 from esb_plugins.adapters.remote_files.pooling import Sessions
 from esb_plugins.adapters.remote_files.session import CHUNK_BYTES, Refused, Session, SetsModes, chunks_of
 from esb_plugins.adapters.remote_files.upload import Emptied, Upload, Vanished, measure_body
@@ -73,18 +71,6 @@ class Receipts:
             for _ in range(MAX_SWEPT_FILES):
                 if self._old:
                     await session.remove(self._old.pop())
-
-
-class NameLocks:
-    """A lock for each name in use. Names share it if a server of Windows or macOS takes them for the same."""
-
-    def __init__(self) -> None:
-        self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
-
-    def lock_for(self, name: str) -> asyncio.Lock:
-        folded = unicodedata.normalize("NFD", name).upper().casefold()
-        key = "/".join(level.rstrip(". ") for level in folded.split("/"))
-        return self._locks.setdefault(key, asyncio.Lock())
 
 
 class RemoteTarget:

@@ -165,13 +165,19 @@ class Systems:
         if source == "mllp":
             return await self.send_hl7(mark)
         send = {
-            "sftp": lambda: self.sshd.put(self.incoming / f"{mark}.txt", mark.encode()),
+            "sftp": lambda: self.send_files(mark),
             "smb": lambda: self.send_workbook(mark),
             "sql": lambda: self.database.run(f"INSERT INTO outbox (mark) VALUES ('{mark}')"),
             "imap": lambda: self.imap.put(self.user, bytes(mail(mark))),
             "smtp": lambda: self.send_mail(mark),
         }[source]
         return await asyncio.to_thread(send) is not False
+
+    def send_files(self, mark):
+        """Several at once, so that their downloads, moves and uploads overlap."""
+        for name in (mark, *(mark.replace("sftp", f"sftp{letter}") for letter in "abc")):
+            self.sshd.put(self.incoming / f"{name}.txt", name.encode())
+            self.acknowledged.add(name.encode())
 
     def send_workbook(self, mark):
         second = mark.replace("smb", "row")
