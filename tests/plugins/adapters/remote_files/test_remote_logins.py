@@ -56,7 +56,7 @@ async def test_an_unknown_host_key_is_refused_with_the_fingerprint_and_any_key_o
 ) -> None:
     error = await failure(sshd, host_key=OTHER_KEY)
     assert error.startswith("D474")
-    await round_trip(sshd, host_key=error.split('"')[1])
+    await round_trip(sshd, host_key=error.rpartition(" ")[2])
     for key in (sshd.host_key, sshd.second_host_key):
         await round_trip(sshd, host_key=[OTHER_KEY, key])
 
