@@ -21,7 +21,9 @@ from esb.groups import group_pairs
 from esb.message.topic_names import TOPIC_PREFIX, topic_matches
 from esb.plugin.remote_steps import requested_route
 
-_FIELD: Final = re.compile(r"""(?<![\w.])(body|header|local|parent|part|raw|xpath)\b(?:\.\??|\[["'])?([\w-]*)""")
+_FIELD: Final = re.compile(
+    r"""(?<![\w.])(body|header|local|parent|part|raw|xpath)\b(?:\.\??|\[["'])?([\w-]*)((?:\.\w+\b(?!\())*)"""
+)
 _OVERTAKES: Final = "a later message can overtake one that waits"
 _SAME_FIELDS: Final = ("same", "read", "written", "parts", "inner")
 
@@ -298,20 +300,26 @@ def _key_at_arrival(target: TargetSpec, way: OrderedPath) -> str | None:
 
 def reads_variables(key: str) -> bool:
     """Whether a key needs a value in `local`, which only steps give."""
-    return any(root == "local" for root, _ in _FIELD.findall(key))
+    return any(path[0] == "local" for path in _list_paths(key))
 
 
 def is_unchanged(key: str, steps: Sequence[StepSpec]) -> bool:
     """Whether a key has the same value after these steps as when the message was read or split."""
-    fields = set(_FIELD.findall(key))
-    if any(root not in ("body", "header", "parent", "local") for root, _ in fields):
+    fields = _list_paths(key)
+    if any(path[0] not in ("body", "header", "parent", "local") for path in fields):
         return False
     later = list(dropwhile(lambda step: step.effect.is_leading, with_inner_steps(steps)))
-    edits = [edit for step in later for path in step.effect.edits for edit in _FIELD.findall(path)]
-    if any(
-        root == edited and (name == field or "" in (name, field)) for root, name in fields for edited, field in edits
-    ):
+    edits = [edit for step in later for path in step.effect.edits for edit in _list_paths(path)]
+    if any(field[: len(edit)] == edit[: len(field)] for field in fields for edit in edits):
         return False
     formats = {step.main_value for step in steps if step.effect.body == "read"}
     is_reshaped = len(formats) > 1 or any(step.effect.body not in _SAME_FIELDS for step in later)
-    return not (is_reshaped and any(root == "body" for root, _ in fields))
+    return not (is_reshaped and any(path[0] == "body" for path in fields))
+
+
+def _list_paths(text: str) -> list[tuple[str, ...]]:
+    """Returns the paths in an expression, each up to its first index or call. `03` and `3` name the same element."""
+    return [
+        (root, name, *(inner.lstrip("0") for inner in rest.split(".")[1:])) if name else (root,)
+        for root, name, rest in _FIELD.findall(text)
+    ]

@@ -300,6 +300,23 @@ def test_a_route_knows_the_key_of_a_held_message_through_steps_that_copy_it(step
 
 
 @pytest.mark.parametrize(
+    ("key", "edited", "is_kept"),
+    [
+        ("body.order.id", "body.order.status", True),
+        ("body.PID.3.1", "body.PID.5.1", True),
+        ("body.order.id", "body.order", False),
+        ("body.PID.3", "body.PID.03.1", False),
+        ("body.order.lines[0].sku", "body.order.lines[1].sku", False),
+        ("body.order.size()", "body.order.status", False),
+    ],
+)
+def test_an_edit_beside_a_nested_key_leaves_it_known(key: str, edited: str, is_kept: bool) -> None:
+    target = f'[target.nested]\nmemory = "n"\norder_by = "{{{key}}}"\n'
+    text = target + route(f'{{ set = {{ "{edited}" = "uuid()" }} }}', to='"nested"')
+    assert (about_order(text) == []) is is_kept
+
+
+@pytest.mark.parametrize(
     "text",
     [
         route('{ map = "computed" }', '{ write = "json" }'),
