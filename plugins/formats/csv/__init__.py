@@ -27,6 +27,7 @@ from typing import Any, Final, Literal
 
 from esb_plugins.formats.control_totals import check_total, message_for_totals
 from esb_plugins.formats.csv.file_form import describe_form, find_form, find_part_form
+from esb_plugins.formats.csv.part_header import PartHeader
 from esb_plugins.formats.csv.read_options import SAMPLE_BYTES, ReadOptions
 from esb_plugins.formats.csv.returned_rows import find_returned_form
 from esb_plugins.formats.csv.row_reader import RowReader
@@ -173,6 +174,7 @@ class CsvCodec:
         self.dialect = dialect
         self.media_type = with_charset("text/csv; header=present" if options.header == "once" else "text/csv", encoding)
         self._read_options = _read_options(options, dialect, self.decimal_mark)
+        self._part_header: PartHeader | None = None
         self.typed_value = self._read_options.typed_by_mark
         self._writer = Writer(
             WriteOptions(
@@ -227,7 +229,9 @@ class CsvCodec:
 
     def _decode_row(self, raw: bytes, *, is_original: bool) -> Decoded:
         reader = RowReader(find_part_form(raw, self._read_options), [raw], is_part=True, is_original=is_original)
+        reader.part_header = self._part_header
         rows = values_of(reader.blocks())
+        self._part_header = reader.part_header
         if len(rows) != 1:
             raise DecodeError(f"a part is one row, not {len(rows)}", code="M217", line=1)
         return Decoded(rows[0], found_mark=reader.found_mark, refusal=reader.refusal)

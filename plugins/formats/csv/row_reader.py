@@ -13,6 +13,7 @@ from esb_plugins.formats.csv.cell_values import CellValues
 from esb_plugins.formats.csv.doubted_spellings import DoubtedSpellings
 from esb_plugins.formats.csv.long_rows import LongRows
 from esb_plugins.formats.csv.nameless_end import NamelessEnd
+from esb_plugins.formats.csv.part_header import PartHeader
 from esb_plugins.formats.csv.read_options import SAMPLE_ROWS, ReadOptions
 from esb_plugins.formats.csv.records import (
     checked_cells,
@@ -106,6 +107,7 @@ class RowReader:
         self.long_numbers: Sequence[int] = ()
         self.shifted_numbers: Sequence[int] = ()
         self.header: CsvRecord | None = None
+        self.part_header: PartHeader | None = None  # set it to that of the part before
         self._bad_count = 0
         self._cell_values = CellValues(options, is_split=by_line)
         self._sampled_count = 0
@@ -287,10 +289,10 @@ class RowReader:
     def _read_header(self, records: Iterator[CsvRecord]) -> Iterator[CsvRecord]:
         """Reads and checks the header, sets the columns, and returns the records after it."""
         options = self._options
-        record = self._take_header(records)
         if self._is_part:
-            self._set_columns(record)
+            self._read_part_header(next(records, None))
             return records
+        record = self._take_header(next(records, None))
         first, records = peek_records(records, SAMPLE_ROWS)
         self._added_at = 0 if options.is_table else returned_rows.find_added_columns(record, options.columns, first)
         if self._added_at:
@@ -312,10 +314,29 @@ class RowReader:
         self._has_row_names = has_regular_header and header.has_row_names(len(self.columns), first)
         return records
 
-    def _take_header(self, records: Iterator[CsvRecord]) -> CsvRecord:
-        """Takes the header from the records, and learns their width and their spacing from it."""
+    def _read_part_header(self, record: CsvRecord | None) -> None:
+        """Sets the columns of a stored part, without checks if its header is the known `part_header`."""
+        known = self.part_header
+        if known is not None and known.is_same(record, self._options):
+            self.columns = known.columns
+            self._reader.width = known.width
+            self._unnamed_count = known.unnamed_count
+            self._repeated_header = known.repeated_header
+            return
+        self._set_columns(self._take_header(record))
+        if record is not None and self._dialect == self._options.dialect:
+            self.part_header = PartHeader(
+                text=record.text,
+                options=self._options,
+                columns=self.columns,
+                width=self._reader.width,
+                unnamed_count=self._unnamed_count,
+                repeated_header=self._repeated_header,
+            )
+
+    def _take_header(self, record: CsvRecord | None) -> CsvRecord:
+        """Checks the first record as the header, and learns the width and the spacing of the others from it."""
         options = self._stream_options
-        record = next(records, None)
         if record is None:
             fault = "the file is empty" if options.is_table else "there is no header line"
             raise DecodeError(fault, code="M218", line=self._reader.line or 1)
