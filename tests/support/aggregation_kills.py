@@ -45,6 +45,12 @@ to = ["moves"]
 """
 
 
+def lines_of(group: str) -> list[str]:
+    """Every second order has so many lines that they join their group at once, and are stored together."""
+    count = 12 if group.startswith("o") and int(group[1:]) % 2 else 3
+    return [f"{group}-{line:02}" for line in range(count)]
+
+
 class Senders:
     """Three who send until each message is acknowledged: lines of groups, whole orders, and moves out of their order."""
 
@@ -70,14 +76,14 @@ class Senders:
     async def _lines(self, session: aiohttp.ClientSession) -> None:
         async for number in self._numbers():
             name = f"g{number}"
-            bodies = [{"id": f"{name}-{line}", "group": name} for line in range(3)]
+            bodies = [{"id": line, "group": name} for line in lines_of(name)]
             await asyncio.gather(*(self._post(session, "lines", body) for body in bodies))
             self.groups.add(name)
 
     async def _orders(self, session: aiohttp.ClientSession) -> None:
         async for number in self._numbers():
             name = f"o{number}"
-            lines = [{"id": f"{name}-{line}", "group": name} for line in range(3)]
+            lines = [{"id": line, "group": name} for line in lines_of(name)]
             await self._post(session, "orders", {"id": name, "lines": lines})
             self.groups.add(name)
 
@@ -112,9 +118,7 @@ def judge(senders: Senders, groups: Peer, moves: Peer) -> None:
     """Every group is there once and whole, and the moves came in their order."""
     assert len(senders.groups) > 20
     whole = {group[0]["group"]: [line["id"] for line in group] for group in made(groups)}
-    assert {name: sorted(lines) for name, lines in whole.items()} == {
-        name: [f"{name}-{line}" for line in range(3)] for name in senders.groups
-    }
+    assert {name: sorted(lines) for name, lines in whole.items()} == {name: lines_of(name) for name in senders.groups}
     assert len(groups.bodies) == len(senders.groups), "a group was made twice"
     assert [move["id"] for move in made(moves)] == list(range(1, senders.moves + 1))
 

@@ -17,7 +17,7 @@ from esb.engine.store.outbox.facts import IS_NOT_IN_TURN, IS_TO_RECIPIENT, is_sl
 from esb.engine.store.outbox.newer_values import NewerValues, Planned
 from esb.engine.store.outbox.reentry import UNSENT, ReplacementContent
 from esb.engine.store.outbox.transaction import Transaction
-from esb.engine.store.parts.registry import require_deliveries_alone
+from esb.engine.store.parts.registry import require_deliveries_alone, rows_of
 from esb.engine.store.staged import inherited, topic_events
 from esb.groups import group_pairs
 from esb.message.topic_names import topic_matches
@@ -49,10 +49,10 @@ AND order_key IN (SELECT value FROM json_each(?)) GROUP BY 1, 2"""
 _WAITING_CELLS = "SELECT message, target, order_key FROM delivery WHERE id = ?"
 _UNSENT_ROW = f"SELECT id FROM delivery WHERE id = ? AND {UNSENT}"
 _UNFINISHED = f"""SELECT route, finding, total, uid FROM (
-SELECT route, finding, uid, count(*) OVER alike AS total, row_number() OVER alike AS position FROM (
-SELECT uid, route, {inherited.CONFIG_HASH} AS config_hash, iif({IS_NOT_IN_TURN}, 'unfinished', 'in_turn') AS finding
-FROM message m INDEXED BY message_staged WHERE stage <> '' AND state = 'open'
-UNION SELECT m.uid, s.route, s.table_hash, 'unfinished' FROM state s
+SELECT route, finding, uid, sum(rows) OVER alike AS total, row_number() OVER alike AS position FROM (
+SELECT uid, route, {inherited.CONFIG_HASH} AS config_hash, iif({IS_NOT_IN_TURN}, 'unfinished', 'in_turn') AS finding,
+1 AS rows FROM message m INDEXED BY message_staged WHERE stage <> '' AND state = 'open'
+UNION SELECT m.uid, s.route, s.table_hash, 'unfinished', {rows_of("m.id")} FROM state s
 CROSS JOIN item i ON i.round = s.round AND i.step = s.step CROSS JOIN message m ON m.id = i.message WHERE s.held > 0
 ) WHERE config_hash NOT IN (SELECT value FROM json_each(?)) WINDOW alike AS (PARTITION BY route, finding)
 ) WHERE position <= ?"""

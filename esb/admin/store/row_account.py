@@ -10,7 +10,7 @@ from esb.engine.store.outbox.facts import IS_TO_RECIPIENT, Stage
 from esb.engine.store.outbox.rows import read_params, unpack_values
 from esb.engine.store.sqlite.selects import Columns
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID
-from esb.message.csv.joined_rows import UNSTORED_KEY, DeliveryRows
+from esb.message.csv.joined_rows import UNSTORED_KEY, DeliveryRows, read_part_rows
 from esb.message.delivery_marks import DELETED_KEY, LISTED_KEY
 
 
@@ -62,12 +62,13 @@ _OF_DELIVERY: Final[Mapping[str, _RowOutcome]] = {
 }
 _WHOLE: Final = Columns("id, state, stage, reason, parts, trace")
 _MEMBER: Final = Columns("""family.part, m.state, d.state AS delivery_state, d.round, d.params,
+iif(m.state = 'gathered' AND m.parent = ?1, m.trace, NULL) AS trace,
 iif(m.state = 'gathered', (SELECT gathered_into FROM message_facts f WHERE f.id = m.id), '') AS gathered_into""")
 _FAMILY: Final = f"""WITH RECURSIVE family (id, part) AS (SELECT id, part FROM message WHERE %s UNION ALL
 SELECT c.id, family.part FROM family JOIN message c ON c.parent = family.id AND c.made IN ('part', 'route', 'replay'))
 SELECT {_MEMBER} FROM family CROSS JOIN message m ON m.id = family.id
 LEFT JOIN delivery d ON d.message = m.id AND (d.{IS_TO_RECIPIENT} OR d.state = 'parked')"""
-_OF_PARTS: Final = _FAMILY % "parent = ? AND made = 'part'"
+_OF_PARTS: Final = _FAMILY % "parent = ?1 AND made = 'part'"
 _OF_LISTS: Final = f"SELECT state, params FROM delivery WHERE message = ? AND round = 0 AND {IS_TO_RECIPIENT}"
 _OF_GROUP: Final = _FAMILY % f"id = {ROW_OF_UID}"
 
@@ -130,4 +131,6 @@ def _list_outcomes(
             numbers = list(accumulate(rows.index_steps))
             yield [numbers[at] for at in rows.sent_positions()], outcome
         else:
-            yield [member.part], max(outcome, _OF_MESSAGE[member.state], groups.get(group, outcome))
+            joined = read_part_rows(member.trace)
+            numbers = [member.part] if joined is None else list(accumulate(joined.index_steps))
+            yield numbers, max(outcome, _OF_MESSAGE[member.state], groups.get(group, outcome))

@@ -151,8 +151,11 @@ class PooledParts:
 
 
 def choose_part_planning(planner: Planner, pool: PlanPool, watchdog: Watchdog) -> PooledParts | LocalParts:
-    """Returns the planning in the process pool if there is one and the route's parts can use it, else the local one."""
-    if planner.placement.parts_fit_pool and pool.processes.size:
+    """Returns the planning in the process pool if there is one and the route's parts can use it, else the local one.
+
+    An aggregating step needs the trees of the parts, which the pool does not return.
+    """
+    if planner.placement.parts_fit_pool and pool.processes.size and planner.route.fold_of_parts is None:
         return PooledParts(planner, pool, watchdog)
     return LocalParts()
 

@@ -6,13 +6,14 @@ from collections.abc import Mapping
 from esb.config.specs.components import ReplySpec
 from esb.engine.cluster import Cluster
 from esb.engine.routing.plan_registry import PlannerChoice
+from esb.engine.routing.planner import Planner
 from esb.engine.routing.reply_correlation import PendingReplies
 from esb.engine.staged.aggregator import Aggregator
 from esb.engine.staged.request_reply import RequestReply
 from esb.engine.staged.splitter import Splitter
 from esb.engine.staged.stage_context import StageContext
 from esb.engine.store.records import NewMessage
-from esb.engine.store.staged.stages import stages_of
+from esb.engine.store.staged.stages import StageProgress, stages_of
 from esb.engine.tasks import Tasks
 from esb.plugin.sources import PlanResult
 from esb.plugin.thread_shares import threads_of
@@ -38,7 +39,7 @@ class StagedWork:
         self.on_answered = choice.on_answered
         """Gets the route and the id of a stored message that needs no more replies."""
         self._recheck = recheck
-        self.splitter = Splitter(context, cluster)
+        self.splitter = Splitter(context, cluster, self._commit_to_groups)
         notify = self.splitter.notify
         self.request_reply = RequestReply(context, notify, choice.on_answered, pending_replies, replies)
         self.aggregator = Aggregator(
@@ -49,6 +50,9 @@ class StagedWork:
             choice.on_answered,
             cluster.delivery_to_key_owner,
         )
+
+    async def _commit_to_groups(self, planner: Planner, chunk: StageProgress) -> bool:
+        return await self.aggregator.commit_chunk(planner, chunk)
 
     def start(self, tasks: Tasks) -> None:
         """Starts the three tasks, and a fourth that wakes them after `recheck`."""

@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 
 from esb.engine.store.outbox.rows import unpack_values
 from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.parts.registry import row_or_part
 from esb.engine.store.sqlite.selects import select_value
 from esb.engine.store.sqlite.uid_index import row_of
 from esb.message.csv.joined_rows import ORIGINALS_KEY
@@ -19,6 +20,7 @@ _ANCESTOR: Final = """SELECT m.parent, iif(m.made = 'call', NULL, m.part), a.age
 LEFT JOIN inherited_age a ON a.uid = m.uid WHERE m.id = ?"""
 """A called message has the number of its request in `part`, but is no newer than its caller."""
 _HAS_INHERITED: Final = "SELECT 1 FROM message JOIN inherited_age USING (uid) WHERE id = ?"
+_STORED_MEMBERS: Final = f"SELECT DISTINCT {row_or_part('member.value')} FROM json_each(?) member"
 _RENEW_EXPIRED: Final = """UPDATE inherited_age SET expires = ?
 WHERE uid IN (SELECT uid FROM inherited_age WHERE expires < ? LIMIT ?) RETURNING uid"""
 _DELETE_UNUSED: Final = f"DELETE FROM inherited_age AS a WHERE uid = ? AND {row_of('a.uid')} IS NULL"
@@ -94,6 +96,7 @@ def inherit_newest_age(transaction: Transaction, uid: str, members: Sequence[int
     A group of only corrected rows counts as the end of their file, because the rows of its earlier groups have no ages
     of their own.
     """
+    members = [row for (row,) in transaction.db.execute(_STORED_MEMBERS, (json.dumps(members),))]
     age = max(map(age_reader(transaction.db), members))
     are_corrected = all(select_value(transaction.db, _HAS_INHERITED, (row,)) for row in members)
     save_age(transaction, uid, (age[0], sys.maxsize) if are_corrected else age)

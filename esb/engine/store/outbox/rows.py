@@ -48,7 +48,8 @@ _decode_texts = msgspec.msgpack.Decoder(dict[str, str]).decode
 _decode_keys = msgspec.msgpack.Decoder(dict[str, str | list[str]]).decode
 
 MESSAGE_CELLS = Columns("""id, uid, made, parent, part, last, root, caller, route, table_hash, accepted_at, stage,
-state, reason, open, worst, body, headers, source, keys, trace, expires, fingerprint, closed_at, cause""")
+state, reason, open, worst, body, headers, source, keys, trace, expires, fingerprint, closed_at, cause,
+gathered_into""")
 DELIVERY_CELLS = Columns("""id, message, target, nr, state, due, order_key, seq, line, body, size, params, expires,
 error, fingerprint, ended_at, since, maybe_sent, attempts, note, cause""")
 """The rows of a pending write, as `add_messages` and `add_deliveries` build them."""
@@ -263,6 +264,7 @@ def add_messages(
                 fingerprint(message.reason) if message.state in HELD_STATES else None,
                 None if state == "open" else now,
                 message.cause,
+                message.gathered_into,
             )
         )
         if message.original is not None:

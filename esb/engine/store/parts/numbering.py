@@ -15,15 +15,7 @@ def add_with_parts(
     chunk: PendingWrite, made: Sequence[NewMessage], numbers: RowNumbers, now: float, *, parent: int, root: int
 ) -> None:
     """Adds the rows of the messages that a split has made, of which some are parts of many rows."""
-    first = min(new.part or 0 for new in made)
-    count = max(new.joined.last_index if new.joined else new.part or 0 for new in made) - first + 1
-    stride = next(new.joined.stride for new in made if new.joined)
-    message, delivery = numbers.reserve(count, count * stride)
-    offsets = [(new.part or 0) - first for new in made]
-    numbered = [
-        _with_numbers(new, message + offset, delivery + offset * stride)
-        for new, offset in zip(made, offsets, strict=True)
-    ]
+    numbered = made if made[0].row else number_rows(made, numbers)
     add_messages(chunk, numbered, numbers, now, parent=parent, root=root)
     chunk.parts = {new.row: new.joined for new in numbered if new.joined}
     sizes = {
@@ -34,6 +26,19 @@ def add_with_parts(
     }
     chunk.deliveries = [
         DELIVERY_CELLS.replace(row, size=sizes[row[_ID]]) if row[_ID] in sizes else row for row in chunk.deliveries
+    ]
+
+
+def number_rows(made: Sequence[NewMessage], numbers: RowNumbers) -> list[NewMessage]:
+    """Reserves the numbers of all rows of a chunk and of their deliveries, and returns the messages with them."""
+    first = min(new.part or 0 for new in made)
+    count = max(new.joined.last_index if new.joined else new.part or 0 for new in made) - first + 1
+    stride = next((new.joined.stride for new in made if new.joined), 1)
+    message, delivery = numbers.reserve(count, count * stride)
+    offsets = [(new.part or 0) - first for new in made]
+    return [
+        _with_numbers(new, message + offset, delivery + offset * stride)
+        for new, offset in zip(made, offsets, strict=True)
     ]
 
 

@@ -52,6 +52,13 @@ def count_rows_of(message: str) -> str:
     return f"coalesce(sum({rows_of(message)}), 0)"
 
 
+def row_or_part(row: str) -> str:
+    """Returns the SQL for the message that stands for a member of a group: itself, or else a part around its number."""
+    is_around = f"joined.message BETWEEN {row} - {MAX_SPAN} AND {row} AND last_message >= {row}"
+    part = f"SELECT max(joined.message) FROM joined WHERE {is_around}"
+    return f"coalesce((SELECT id FROM message WHERE id = {row}), ({part}), {row})"
+
+
 def read_rows(db: sqlite3.Connection, message: int) -> int | None:
     """Returns the number of rows that a part counts as; None for any other message."""
     rows: int | None = select_value(db, "SELECT rows FROM joined WHERE message = ?", (message,))

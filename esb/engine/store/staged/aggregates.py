@@ -11,7 +11,7 @@ from msgspec import Struct
 from esb.engine.store.encryption.sealing import index_of
 from esb.engine.store.outbox import ordering
 from esb.engine.store.outbox.ages import inherit_newest_age
-from esb.engine.store.outbox.facts import is_at_step
+from esb.engine.store.outbox.facts import IS_NOT_IN_TURN, is_at_step
 from esb.engine.store.outbox.idempotency import handovers
 from esb.engine.store.outbox.rows import part_line
 from esb.engine.store.outbox.transaction import Transaction
@@ -92,6 +92,8 @@ class AggregationCommit(Struct, frozen=True, kw_only=True):
     `removed_items` deleted.
     """
 
+    chunk: StageProgress | None = None
+    """The chunk of a split that has made the messages. It is written first."""
     progress: Sequence[StageProgress] = ()
     made: Sequence[tuple[int, NewMessage]] = ()
     groups: Sequence[AggregationGroup] = ()
@@ -129,7 +131,8 @@ class LostPart(Struct, frozen=True):
 
 def commit(transaction: Transaction, change: AggregationCommit) -> list[StoredDelivery]:
     """Writes the changes of an aggregation batch in the transaction, and returns the deliveries that are due."""
-    due = commit_progress(transaction, change.progress) if change.progress else []
+    due = commit_progress(transaction, [change.chunk]) if change.chunk else []
+    due += commit_progress(transaction, change.progress) if change.progress else []
     for uid, members in change.with_corrected.items():
         inherit_newest_age(transaction, uid, members)
     for parent, new in change.made:
@@ -280,6 +283,13 @@ def has_awaited(db: sqlite3.Connection) -> bool:
     """Whether messages that other nodes have forwarded here still wait to enter their aggregation groups."""
     query = f"SELECT 1 FROM message WHERE stage <> '' AND {is_at_step('stage', 'fold-here')} LIMIT 1"
     return db.execute(query).fetchone() is not None
+
+
+def has_arrivals(db: sqlite3.Connection, route: str) -> bool:
+    """Whether stored messages of this route wait to enter their aggregation groups."""
+    query = f"""SELECT 1 FROM message INDEXED BY message_active
+    WHERE stage <> '' AND {IS_NOT_IN_TURN} AND {is_at_step("stage", "fold", "fold-here")} AND route = ? LIMIT 1"""
+    return db.execute(query, (route,)).fetchone() is not None
 
 
 def end_groups(transaction: Transaction, keys: Sequence[GroupKey]) -> None:

@@ -14,6 +14,7 @@ from esb.engine.store.outbox.facts import IS_TO_RECIPIENT, STEP_OF_REQUEST, Stag
 from esb.engine.store.outbox.newer_values import NewerValues
 from esb.engine.store.outbox.rows import HELD_STATES, RowNumbers, pack, unpack_values
 from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.parts.numbering import number_rows
 from esb.engine.store.reader import Readers
 from esb.engine.store.records import NewMessage, PartKey, StoredDelivery
 from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES, BodyFiles
@@ -147,11 +148,16 @@ class StagedMessages:
 
         return await self._commit(commit, [(it.progress.message.row, it.progress.message.source) for it in ready])
 
+    def with_row_numbers(self, parts: Sequence[NewMessage]) -> list[NewMessage]:
+        """Returns the parts of a chunk with the rows that they will have, so that groups can refer to them."""
+        return number_rows(parts, self._numbers)
+
     async def save_aggregation(self, change: AggregationCommit) -> list[StoredDelivery]:
         """Commits the results of stateful steps; returns the deliveries that are due."""
         prepared = [await self._prepare_progress(progress) for progress in change.progress]
         made = [(parent, await self._body_rows.write_message(new)) for parent, new in change.made]
-        ready = replace(change, progress=prepared, made=made)
+        chunk = change.chunk and await self._prepare_progress(change.chunk)
+        ready = replace(change, chunk=chunk, progress=prepared, made=made)
         sources = [(item.message.row, item.message.source) for item in prepared]
         sources += [(parent, new.source) for parent, new in made]
         return await self._commit(lambda transaction: aggregates.commit(transaction, ready), sources)

@@ -23,7 +23,7 @@ from esb.engine.store.outbox.facts import IS_REQUEST, is_at_step
 from esb.engine.store.outbox.rows import HELD_STATES, MAYBE_SENT_NOTE, pack, unpack_keys, unpack_values
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.outbox.value_indexing import erase_key_parts, erase_values
-from esb.engine.store.parts.registry import rows_of
+from esb.engine.store.parts.registry import row_or_part, rows_of
 from esb.engine.store.sqlite.selects import select_value
 from esb.engine.store.staged import inherited
 from esb.errors import EsbError
@@ -40,7 +40,7 @@ _CALLER = 4
 _REMOVE = "DELETE FROM item WHERE message IN (SELECT value FROM json_each(?)) RETURNING round, step, value IS NOT NULL"
 _SHRINK = "UPDATE state SET about = ?1, held = max(held - ?2, 0), since = iif(held > ?2, since, NULL) WHERE rowid = ?3"
 _NEWEST = f"""SELECT m.id, {inherited.HEADERS}, {inherited.SOURCE}, m.caller
-FROM item i LEFT JOIN message m ON m.id = i.message
+FROM item i LEFT JOIN message m ON m.id = {row_or_part("i.message")}
 WHERE i.round = ? AND i.step = ? ORDER BY i.message DESC LIMIT 1"""
 
 _IN = "(SELECT value FROM json_each(:ids))"
