@@ -128,7 +128,7 @@ JOBS = [
     ("invoices", '{"id": 7}'),
     ("trips", '{"id": 9}'),
     ("prices", '{"id": 8}'),
-    ("gathered", '{"lines": [{"n": 1}, {"n": 2}]}'),
+    ("gathered", json.dumps({"lines": [{"n": n} for n in range(1, 13)]})),  # enough to be stored together
 ]
 COMPARED = len(JOBS) + 1
 """The messages of the jobs, and the response that one of them gets."""
