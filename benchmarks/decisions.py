@@ -126,7 +126,7 @@ def untraced(planner: Planner) -> Planner:
         for step in cases._plan
     )
     other = copy(planner)
-    other.route = replace(blueprint, router=Router(cases, blueprint.spec.cases, blueprint.spec.match))
+    other.route = replace(blueprint, router=Router(cases, blueprint.spec))
     other._encoder = Untold()
     return other
 

@@ -1,6 +1,7 @@
 """Divides items into groups by a key. Groups and their members keep the order of the items."""
 
-from collections.abc import Callable, Iterable
+from collections import Counter
+from collections.abc import Callable, Hashable, Iterable
 
 
 def group_by[Key, Item](items: Iterable[Item], key: Callable[[Item], Key]) -> dict[Key, list[Item]]:
@@ -19,3 +20,10 @@ def group_pairs[Key, Item](pairs: Iterable[tuple[Key, Item]]) -> dict[Key, list[
 def first_of_each[Item](items: Iterable[Item], key: Callable[[Item], object]) -> list[Item]:
     """The first item of each key."""
     return [group[0] for group in group_by(items, key).values()]
+
+
+def find_repeated(keys: Iterable[Hashable]) -> list[int]:
+    """Returns the indexes of all keys that occur more than once."""
+    listed = list(keys)
+    counts = Counter(listed)
+    return [] if len(counts) == len(listed) else [at for at, key in enumerate(listed) if counts[key] > 1]

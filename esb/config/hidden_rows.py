@@ -1,16 +1,26 @@
-"""Hides the cases of a routing table that compares a hidden or protected field. Their names and conditions are values
-of that field, which only the table's own page shows.
+"""Prepares the cases of a routing table for display. Only the table's own page shows all rows of a long table.
+
+If it compares a hidden or protected field, the names and conditions of its rows are values of that field, so row
+numbers replace them.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import accumulate
+from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.config.model import Config
 from esb.config.sections.tables.case_file import find_compared
-from esb.config.specs.routes import RouteSpec
+from esb.config.specs.routes import CaseSpec, RouteSpec
+from esb.config.tables.case_rows import MAX_LISTED_ROWS
 from esb.message.masking import Mask
+
+_MAX_LISTED_CHARACTERS: Final = 30_000
+"""For all listed rows. Escaping can make them six times as long on a page."""
+_CHARACTERS_PER_ITEM: Final = 80
+"""Counted for the markup of each row, step and recipient."""
 
 
 class RoutingTable(Struct, frozen=True, kw_only=True):
@@ -42,14 +52,60 @@ def name_row(index: int) -> str:
     return f"row {index + 1}"
 
 
-def hide_rows(config: Config, route: RouteSpec) -> RouteSpec:
-    """Returns the route for display. If its table compares a hidden field, row numbers replace the names and keys of
-    its cases.
+def name_rows(config: Config, route: RouteSpec) -> Sequence[str]:
+    """Returns the names of all rows for display, by row index."""
+    names = route.row_names
+    if route.table is None or RoutingTable.of(config, route.name).find_hidden(field_mask(config)) is None:
+        return names
+    count = len(route.table.rows)
+    return [*map(name_row, range(count)), *names[count:]]
+
+
+def count_listed_rows(route: RouteSpec) -> int:
+    """The number of the first rows of its table that a description of the route has room for."""
+    cases = [case for case in route.cases[:MAX_LISTED_ROWS] if case.when is not None]
+    return sum(total <= _MAX_LISTED_CHARACTERS for total in accumulate(map(_count_characters, cases)))
+
+
+def count_unlisted_rows(route: RouteSpec) -> int:
+    return 0 if route.table is None else len(route.table.rows) - count_listed_rows(route)
+
+
+def _count_characters(case: CaseSpec) -> int:
+    texts = [case.name, str(case.when), case.note, "" if case.outcome is None else str(case.outcome.reason)]
+    return sum(map(len, texts)) + _CHARACTERS_PER_ITEM * (1 + len(case.do) + len(case.to))
+
+
+def list_cases(config: Config, route: RouteSpec) -> Sequence[CaseSpec]:
+    """Returns the cases for display: of a table, its first rows and `otherwise`. If it compares a hidden field, row
+    numbers replace their names and keys.
     """
-    if (on := RoutingTable.of(config, route.name).find_hidden(field_mask(config))) is None:
-        return route
-    cases = (
-        case if case.when is None else replace(case, name=name_row(at), when=f'({on}) == "{name_row(at)}"', note="")
-        for at, case in enumerate(route.cases)
-    )
-    return replace(route, cases=tuple(cases))
+    if route.table is None:
+        return route.cases
+    cases = list(route.cases[: count_listed_rows(route)])
+    if (on := RoutingTable.of(config, route.name).find_hidden(field_mask(config))) is not None:
+        cases = [
+            replace(case, name=name_row(at), when=f'({on}) == "{name_row(at)}"', note="")
+            for at, case in enumerate(cases)
+        ]
+    return [*cases, route.cases[-1]] if route.has_otherwise else cases
+
+
+def hide_rows(config: Config, route: RouteSpec) -> RouteSpec:
+    """Returns the route for display, with `list_cases` and a summary of the other rows."""
+    listed = list_cases(config, route)
+    end = len(listed) - route.has_otherwise
+    return replace(route, cases=(*listed[:end], *_summarize_unlisted(route), *listed[end:]), table=None)
+
+
+def _summarize_unlisted(route: RouteSpec) -> Iterator[CaseSpec]:
+    """Yields one case with all recipients of the unlisted rows, and one for those of them that drop."""
+    if route.table is None:
+        return
+    indexes = dict.fromkeys(route.table.case_indexes[count_listed_rows(route) :])
+    cases = [route.cases[index] for index in indexes]
+    when = f"see the {count_unlisted_rows(route):,} other rows of {route.table.name}"
+    if recipients := {to.name: to for case in cases for to in case.to}:
+        yield CaseSpec(place=route.place, name="other rows", when=when, to=tuple(recipients.values()))
+    if outcome := next((case.outcome for case in cases if case.outcome is not None), None):
+        yield CaseSpec(place=route.place, name="other rows that drop", when=when, outcome=replace(outcome, reason=""))

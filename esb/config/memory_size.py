@@ -13,6 +13,7 @@ _BYTES_PER_CHARACTER: Final = 40
 """For the text of the TOML files: its values, their positions and the compiled expressions."""
 _BYTES_PER_ROUTE: Final = 30_000
 _BYTES_PER_CASE: Final = 2_500
+_BYTES_PER_ROW: Final = 600
 _BYTES_PER_CELL: Final = 150
 _BYTES_PER_CSV_BYTE: Final = 20
 _BYTES_PER_SCHEMA: Final = 200_000
@@ -29,6 +30,7 @@ def estimate_bytes(config: Config) -> int:
         sum(len(text) * (_BYTES_PER_CHARACTER if name.endswith(".toml") else 1) for name, text in texts)
         + len(routes) * _BYTES_PER_ROUTE
         + sum(len(route.cases) for route in routes) * _BYTES_PER_CASE
+        + sum(len(route.table.rows) for route in routes if route.table is not None) * _BYTES_PER_ROW
         + sum(len(rule.conditions) * 3 + len(rule.gives) + 1 for rule in rules) * _BYTES_PER_CELL
         + sum(_lookup_bytes(lookup) for lookup in config.lookups.values())
         + len(config.compiled_schemas) * _BYTES_PER_SCHEMA

@@ -133,7 +133,7 @@ class ExplainWriter(PlanListener):
         self.lines.append(ExplainLine("step", "order_by", shown, True))
 
     def on_cases(self, route: CompiledRoute, scope: MessageScope, taken: Sequence[int]) -> None:
-        if route.spec.decision is not None:
+        if route.spec.decision is not None or route.spec.has_long_table:
             self._add_matching_rows(route, scope, taken)
             return
         add = self._choose_case_writer(route)
@@ -142,7 +142,8 @@ class ExplainWriter(PlanListener):
 
     def on_case_failed(self, route: CompiledRoute, scope: MessageScope, failed: int) -> None:
         add = self._choose_case_writer(route)
-        for index in range(failed + 1):
+        first = failed if route.spec.has_long_table else 0
+        for index in range(first, failed + 1):
             add(route, scope, index, failed=index == failed)
 
     def _choose_case_writer(self, route: CompiledRoute) -> Callable[..., None]:
@@ -153,9 +154,9 @@ class ExplainWriter(PlanListener):
         return RoutingTable.of(self._config, route.spec.name).find_hidden(self._mask) is not None
 
     def _add_matching_rows(self, route: CompiledRoute, scope: MessageScope, taken: Sequence[int]) -> None:
-        """Adds the values that a routing table with `when` has compared, and the rows that they meet."""
+        """Adds the values that a long routing table, or one with `when`, has compared, and the rows that they meet."""
         values = []
-        for program in route.router.programs:
+        for program in map(route.environment.compile, route.spec.written_conditions.values()):
             trace = without_guesses(program.trace, scope)
             if trace.error is None:
                 values.append(f"{program.text} is {self._format(program.text, trace.value)}")
@@ -163,7 +164,7 @@ class ExplainWriter(PlanListener):
                 values.append(self._mask.text(trace.error))
         self.lines.append(ExplainLine("step", "cases", ", ".join(values), True))
         for index in taken:
-            case = route.spec.cases[index]
+            case = route.spec.case_of_row(index)
             if case.when is None:
                 self.lines.append(ExplainLine("case", case.name, "otherwise", True))
             elif self._hides_rows(route):
@@ -175,7 +176,7 @@ class ExplainWriter(PlanListener):
         self, route: CompiledRoute, scope: MessageScope, index: int, *, taken: bool = False, failed: bool = False
     ) -> None:
         """Adds the line of a row whose key is a hidden value."""
-        if route.router.programs[index] is None:
+        if route.spec.case_of_row(index).when is None:
             self._add_case(route, scope, index, taken=taken)
         else:
             self.lines.append(ExplainLine("case", name_row(index), str(taken).lower(), taken, failed))
@@ -184,11 +185,12 @@ class ExplainWriter(PlanListener):
         self, route: CompiledRoute, scope: MessageScope, index: int, *, taken: bool = False, failed: bool = False
     ) -> None:
         """Adds the lines of a case and of the parts of its condition."""
-        name = route.cases[index].spec.name
-        program = route.router.programs[index]
-        if program is None:
+        case = route.spec.case_of_row(index)
+        name = case.name
+        if case.when is None:
             self.lines.append(ExplainLine("case", name, "otherwise", taken))
             return
+        program = route.environment.compile(case.when)
         trace = without_guesses(program.trace, scope)  # it also evaluates the parts that planning has skipped
         if taken and trace.value is False and route.spec.number_keys is not None:
             self.lines.append(ExplainLine("case", name, "the key matches in another letter case", True))

@@ -73,7 +73,7 @@ class _Reduction:
     def _reduce_route(self, route: RouteSpec) -> RouteSpec:
         if self._to_all:
             of_cases = [replace(to, do=(*case.do, *to.do)) for case in route.cases for to in case.to]
-            route = replace(route, cases=(), to=(*route.to, *of_cases))
+            route = replace(route, cases=(), table=None, decision=None, number_keys=None, to=(*route.to, *of_cases))
         self._add_words(route.conditions.values())
         cases = tuple(replace(it, do=self._reduce_steps(it.do), to=self._reduce_to(it.to)) for it in route.cases)
         return replace(route, do=self._reduce_steps(route.do), cases=cases, to=self._reduce_to(route.to))

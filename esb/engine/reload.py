@@ -156,7 +156,7 @@ async def _build_config(
     try:
         services.open_auths()
         # In a thread: a thousand cases take half a second, which would block the event loop at the first message.
-        conditions = [case.when for route in config.routes.values() for case in route.cases if case.when is not None]
+        conditions = [text for route in config.routes.values() for text in route.written_conditions.values()]
         await asyncio.to_thread(services.environment.precompile, conditions)
         planners = await bus.planners.build(config, services)
         await asyncio.to_thread(services.environment.prepare)

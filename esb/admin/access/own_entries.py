@@ -202,7 +202,8 @@ async def in_route(limit: Limit, request: Fields, response: Fields) -> Fields:
     name other routes.
     """
     senders = [name for name in response["from_routes"] if name in limit.routes]
-    return {**_only(response, "why", "sources", "steps", "cases", "to", "settings"), "from_routes": senders}
+    own = _only(response, "why", "sources", "steps", "cases", "table", "unlisted_rows", "to", "settings")
+    return {**own, "from_routes": senders}
 
 
 async def in_target(limit: Limit, request: Fields, response: Fields) -> Fields:

@@ -111,9 +111,9 @@ def _count_rows(config: Config, files: Mapping[str, bytes]) -> dict[str, int]:
         **{f"lookup {name}": len(one.rows) for name, one in config.lookups.items() if "sql" not in raw["lookup"][name]},
         **{f"decision {name}": len(one.rules) for name, one in config.decisions.items()},
         **{
-            f"the routing table of {name}": sum(case.when is not None for case in one.cases)
+            f"the routing table of {name}": len(one.table.rows)
             for name, one in config.routes.items()
-            if not isinstance(raw["route"][one.place[1]].get("cases", []), list)
+            if one.table is not None
         },
     }
 

@@ -22,6 +22,7 @@ from esb.expressions import Environment, ExpressionProblems
 from esb.expressions.program import fields_of
 from esb.expressions.syntax.parser import parse, parse_placeholder
 from esb.expressions.syntax.syntax_tree import Call, children
+from esb.groups import group_pairs
 from esb.message.masking import Mask
 from esb.plugin.option_types import Expression
 from esb.plugin.registry import Registry
@@ -62,6 +63,13 @@ def describe_lost_protection(before: tuple[Config, Registry], after: tuple[Confi
 
 def _sources_of(route: RouteSpec) -> frozenset[tuple[str, str]]:
     return frozenset((source.component.name, str(source.main_value)) for source in route.sources)
+
+
+def _ways_of_rows(route: RouteSpec, ways: Ways) -> Ways:
+    """Gives each row of a table the paths of its case, which another version may not share among the same rows."""
+    by_case = group_pairs((case, (recipient, found)) for (recipient, case), found in ways.items())
+    rows = zip(route.row_names, route.case_indexes, strict=True)
+    return {(to, name): found for name, index in rows for to, found in by_case.get(route.cases[index].name, ())}
 
 
 def _find_lost(old: Ways, new: Ways) -> Iterator[tuple[str, str]]:
@@ -110,6 +118,8 @@ class _WayReader:
             in_case = self._follow(steps, common, ways, case)
             for to in recipients:
                 self._arrive(to.name, self._follow(to.do, in_case, ways, case), ways, case)
+        if route.has_long_table and any(ways.values()):
+            ways |= _ways_of_rows(route, ways)
         if not route.recipients:
             ways["its caller", ""] = common
         ways["its keys", ""] = Counter(map(Protection, self._calls_in([route.once, route.order_by, dict(route.keys)])))

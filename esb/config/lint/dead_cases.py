@@ -1,6 +1,6 @@
 """Reports cases that no message reaches, and messages that no case covers."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 
@@ -10,6 +10,7 @@ from esb.config.specs.routes import CaseSpec, RouteSpec
 from esb.config.toml.diagnostics import Diagnostics
 from esb.expressions.checks.unreachable_cases import EarlierCases, is_never_true
 from esb.expressions.syntax.syntax_tree import Constant
+from esb.groups import find_repeated
 
 
 class CaseReachability(Struct, frozen=True):
@@ -56,7 +57,7 @@ class CaseReachability(Struct, frozen=True):
             return
         conditions: dict[str, CaseSpec] = {}
         always: CaseSpec | None = None
-        for case in route.cases:
+        for case in _list_repeatable(route):
             same = always or conditions.get(" ".join((case.when or "").split()))
             if case.when is not None and same is not None:
                 message = (
@@ -115,6 +116,14 @@ class CaseReachability(Struct, frozen=True):
             )
             hint = 'add { name = "rest", otherwise = true, ... }, or write unmatched = "park" if that is meant'
             self.diagnostics.warn((*route.place, "cases"), "W321", message, hint, key=True)
+
+
+def _list_repeatable(route: RouteSpec) -> Sequence[CaseSpec]:
+    """The cases that may repeat a condition. Of a table, these are the rows with a key that it has twice."""
+    if route.table is None:
+        return route.cases
+    keys = [" ".join(row.condition.split()) for row in route.table.rows]
+    return [route.case_of_row(at) for at in find_repeated(keys)]
 
 
 def _has_row_for_all(route: RouteSpec) -> bool:

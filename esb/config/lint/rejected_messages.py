@@ -115,13 +115,14 @@ class RejectedMessages:
         own_case = _case_of(route, to)
         if own_case is None or route.decision is not None:
             return True
-        for case in route.cases:
+        for case in route.cases_of_rows():
             result = None if case.when is None else self._result(case.when, kind)
-            if case is own_case:
-                return result is not False
-            if result is True and (route.match == "first" or own_case.when is None):
+            if case.to is own_case.to:
+                if result is not False:
+                    return True
+            elif result is True and (route.match == "first" or own_case.when is None):
                 return False
-        return True
+        return False
 
     def _result(self, condition: str, kind: str) -> bool | None:
         program = self._expressions.parse_expression(condition)

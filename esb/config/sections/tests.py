@@ -249,7 +249,7 @@ def _check_names(
         )
         diagnostics.add((*scenario.place, "crash"), "E189", message, 'write crash = "after send", or "after commit"')
     case = scenario.expect.get("case")
-    cases = [known.name for known in route.cases]
+    cases = route.row_names
     if isinstance(case, str) and case not in cases:
         message = f'{section_of(scenario)} "{scenario.name}": route "{route.name}" has no case "{case}"'
         diagnostics.add((*scenario.place, "expect", "case"), "E215", message, suggest_name(case, cases), offset=0)

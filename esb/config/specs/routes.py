@@ -1,13 +1,15 @@
 """Routes with their cases and recipients, and the sections that serve them: defaults, policies, topics, templates."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Annotated, Any, Final, Literal
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.config.specs.components import OutcomeSpec, Place, ReplySpec, SourceSpec, StepSpec
 from esb.config.specs.key_facts import Key, KeyName
 from esb.config.specs.targets import AskFirst, WhenStuck
+from esb.config.tables.case_rows import CaseRows
 from esb.config.tables.decision import Decision
 from esb.config.tables.lost_zeros import NumberKeys
 from esb.message.topic_names import TOPIC_PREFIX
@@ -134,8 +136,11 @@ class RouteSpec(Struct, frozen=True, kw_only=True):
     call_reply: ReplySpec = ReplySpec()  # for requests of other routes, when no `reply` step gives one
     do: Annotated[tuple[StepSpec, ...], Key.CUSTOM, Key.PLANNED] = ()
     cases: Annotated[tuple[CaseSpec, ...], Key.CUSTOM, Key.PLANNED] = ()
+    table: Annotated[CaseRows | None, Key.PLANNED] = None
+    """The rows of a routing table, which may share their `cases`. A **row index** counts these rows, then `otherwise`.
+    Without a table it is the index of a case."""
     decision: Annotated[Decision | None, Key.PLANNED] = None
-    """Of a routing table with `when`: each rule belongs to the case with its index."""
+    """Of a routing table with `when`: each rule belongs to the row with its index."""
     number_keys: NumberKeys | None = None  # of a routing table with `on`
     to: Annotated[tuple[RecipientSpec, ...], Key.CUSTOM, Key.PLANNED] = ()  # for every message, whatever its case
     bad: Annotated[OutcomeSpec, Key.CUSTOM, Key.PLANNED, Key.RENDERED, Key.SHOWN, Key.FROM_POLICY] = _QUARANTINE
@@ -168,8 +173,47 @@ class RouteSpec(Struct, frozen=True, kw_only=True):
         return bool(self.sources) and not self.from_route and all("no body" in item.traits for item in self.sources)
 
     @property
+    def has_otherwise(self) -> bool:
+        return bool(self.cases) and self.cases[-1].when is None
+
+    @property
+    def has_long_table(self) -> bool:
+        """Whether its routing table is too long to be shown row by row."""
+        return self.table is not None and not self.table.is_listed
+
+    @property
+    def row_names(self) -> list[str]:
+        """The names under which traces and counts know its cases, by row index."""
+        if self.table is None:
+            return [case.name for case in self.cases]
+        names = [row.name for row in self.table.rows]
+        return [*names, self.cases[-1].name] if self.has_otherwise else names
+
+    @property
+    def case_indexes(self) -> Sequence[int]:
+        """The indexes in `cases`, by row index."""
+        if self.table is None:
+            return range(len(self.cases))
+        return [*self.table.case_indexes, len(self.cases) - 1] if self.has_otherwise else self.table.case_indexes
+
+    def case_of_row(self, index: int) -> CaseSpec:
+        """The case for a row index, with the name, the condition and the note of that row."""
+        if self.table is None:
+            return self.cases[index]
+        if index == len(self.table.rows):
+            return self.cases[-1]
+        row = self.table.rows[index]
+        case = self.cases[self.table.case_indexes[index]]
+        place = (*case.place[:-1], index)
+        return replace(case, place=place, name=row.name, when=self.table.when(index), note=row.note)
+
+    def cases_of_rows(self) -> Iterator[CaseSpec]:
+        """Yields a case for each row index. That is slow for a long table."""
+        return map(self.case_of_row, range(len(self.case_indexes)))
+
+    @property
     def conditions(self) -> Mapping[Place, str]:
-        """The expressions that choose among its cases."""
+        """The expressions that choose among its cases. Of rows that share a case, the first has one."""
         if self.decision is not None:
             return {(*self.place, "cases", "when", column): text for column, text in self.decision.when.items()}
         return {(*case.place, "when"): case.when for case in self.cases if case.when is not None}

@@ -123,6 +123,7 @@ class SourceMap:
 
     def __init__(self) -> None:
         self._locations: dict[Place, ValueLocation] = {}
+        self._tables: dict[Place, TomlFile] = {}
         self._overridden: dict[Place, ValueLocation] = {}
         self._expansions: dict[Place, Expansion] = {}
         self._folders: dict[Place, Path] = {}
@@ -136,6 +137,10 @@ class SourceMap:
         self._expansions.pop(place, None)
         if expansion is not None:
             self._expansions[place] = expansion
+
+    def add_rows(self, place: Place, file: TomlFile) -> None:
+        """Records that the numbered items of `route.NAME.cases` are the rows of this file, unless `add` names one."""
+        self._tables[place] = file
 
     def add_inherited(self, place: Place, expansion: Expansion) -> None:
         """Records that `place` and everything below it is written in the template of an expansion."""
@@ -169,7 +174,7 @@ class SourceMap:
         known = self._nearest(place)
         if known is None:
             return None if self.main is None else ValueLocation(self.main, place)
-        found = self._locations[known]
+        found = self._locations.get(known) or ValueLocation(self._tables[known[:-1]], known[-1:])
         if len(known) == len(place):
             return found
         return ValueLocation(found.file, (*found.path, *place[len(known) :]))
@@ -182,6 +187,8 @@ class SourceMap:
 
     def _nearest(self, place: Place) -> Place | None:
         while place and place not in self._locations:
+            if type(place[-1]) is int and place[:-1] in self._tables:
+                break
             place = place[:-1]
         return place or None
 

@@ -224,7 +224,7 @@ def describe_sources(route: RouteSpec) -> dict[str, dict[str, Fact]]:
 def describe_route(route: RouteSpec) -> dict[str, Fact]:
     """The steps, cases (by name, and their order), recipients and all settings of a route."""
     facts = _describe_spec(
-        route, {*_IDENTITY_FIELDS, "sources", "do", "cases", "decision", "to", "keys", "number_keys"}
+        route, {*_IDENTITY_FIELDS, "sources", "do", "cases", "table", "decision", "to", "keys", "number_keys"}
     )
     if table := route.number_keys:
         numbers = tuple(sorted(table.keys))

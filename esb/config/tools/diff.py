@@ -22,6 +22,7 @@ from esb.config.tools import describe as facts
 from esb.config.tools.describe import Fact
 from esb.config.tools.hot_reload_rules import NO_RESTART, same_source, same_target
 from esb.config.tools.row_changes import compare_template_rows
+from esb.config.ways import list_changed_cases
 from esb.message.masking import Mask
 from esb.message.part_names import PartKind
 from esb.message.topic_names import TOPIC_PREFIX
@@ -314,9 +315,10 @@ def _compare_kind(
             text = _describe_new(new[name]) if name in new else "is removed"
             yield PartChange(kind, name, text, _effect(kind, name, (), before, after))
         elif old[name] != new[name]:
-            changed = compare_facts(facts_of(old[name]), facts_of(new[name]))
             if kind == "route":
-                changed = [*_compare_sources(old[name], new[name]), *changed]
+                changed = _compare_route(old[name], new[name])
+            else:
+                changed = compare_facts(facts_of(old[name]), facts_of(new[name]))
             if kind == "lookup":
                 changed += _compare_rows(_in_file(before, name), _in_file(after, name))
             if name in renames:
@@ -329,6 +331,14 @@ def _compare_kind(
                     _format_difference(difference, mask),
                     _effect(kind, name, difference.path, before, after),
                 )
+
+
+def _compare_route(old: RouteSpec, new: RouteSpec) -> list[ChangedFact]:
+    old_cases, new_cases, omitted = list_changed_cases(old, new)
+    before = facts.describe_route(replace(old, cases=tuple(old_cases)))
+    after = facts.describe_route(replace(new, cases=tuple(new_cases)))
+    more = [ChangedFact(("cases",), f"{omitted:,} more rows have changed or moved")] if omitted else []
+    return [*_compare_sources(old, new), *compare_facts(before, after), *more]
 
 
 def _describe_new(part: object) -> str:

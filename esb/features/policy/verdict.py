@@ -162,7 +162,7 @@ def _find_causes(rule: HouseRule, item: Checked, config: Config) -> set[tuple[st
     cases = [
         (route, target, str(case.when))
         for route, target in ways
-        for case in config.routes[route].cases
+        for case in config.routes[route].cases_of_rows()
         if target in with_linked_targets([to.name for to in case.to], config.targets)
     ]
     return {*sources, *ways, *cases}

@@ -14,7 +14,7 @@ from esb.admin.endpoints.declarations import get
 from esb.admin.request_parsing import BadRequest, parse_past_time
 from esb.admin.serializers import format_time
 from esb.config.contracts.versions import version_sunsets
-from esb.config.hidden_rows import hide_rows
+from esb.config.hidden_rows import name_rows
 from esb.engine.ingress.source_runner import sources_of
 from esb.engine.store.outbox.accounting import CLOSED_STATES, ENDED_STATES, KIND_ENTRIES, PLANNED_ENTRIES
 from esb.engine.store.staged.key_owners import is_owner_target
@@ -170,9 +170,9 @@ async def report_period(control: ControlBus, request: ReportRequest) -> Report:
         "targets": [_target_json(name, found) for name in targets],
         "causes": [_cause_json(item, names) for item in found.causes],
         "cases": [
-            {"name": f"{name} {shown.name}", "route": name, "case": shown.name, "hits": found.cases[name, case.name]}
+            {"name": f"{name} {shown}", "route": name, "case": shown, "hits": found.cases[name, case]}
             for name, route in config.routes.items()
-            for case, shown in zip(route.cases, hide_rows(config, route).cases, strict=True)
+            for case, shown in zip(route.row_names, name_rows(config, route), strict=True)
         ],
         "previous": await _report_previous(control, before, since),
         "incidents": [_incident_json(item) for item in incidents if (item.resolved or now) >= before],

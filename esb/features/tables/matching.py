@@ -110,9 +110,7 @@ class _RoutingChooser:
     """Chooses rows as a route does that has them as its routing table."""
 
     def __init__(self, bus: Bus, route: RouteSpec, decision: Decision) -> None:
-        rows = [CaseSpec(place=route.place, name=str(rule.number), when="") for rule in decision.rules]
-        otherwise = [case for case in route.cases if case.when is None]
-        self._route = replace(route, cases=(*rows, *otherwise))
+        self._route = route
         self._rules = decision.rules
         self._cases = RuleCases(self._route, decision, bus.services.environment)
 
@@ -128,7 +126,7 @@ class _RoutingChooser:
         numbers = tuple(self._rules[index].number for index in result.cases if index < len(self._rules))
         if numbers:
             return _Choice(numbers)
-        ending = _describe_case(route.cases[result.cases[0]]) if result.cases else _describe_outcome(route.unmatched)
+        ending = _describe_case(route.cases[-1]) if result.cases else _describe_outcome(route.unmatched)
         return _Choice(outcome=f"no row matches, so the message {ending}")
 
 

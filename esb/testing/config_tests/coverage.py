@@ -55,7 +55,7 @@ class Coverage:
 
     def _list_items(self, config: Config) -> Iterator[CoverageItem]:
         for route in config.routes.values():
-            yield from (CoverageItem("case", f"route {route.name}", case.name) for case in route.cases)
+            yield from (CoverageItem("case", f"route {route.name}", name) for name in route.row_names)
             yield from (step for step, _ in _reachable_steps(config, route))
         for target in config.targets:
             yield from (CoverageItem("error", f"target {target}", kind) for kind in ERROR_CLASSES)
@@ -110,7 +110,7 @@ class CoverageListener(PlanListener):
             self._coverage.record_fields(_contract_name(spec), tree)
 
     def on_cases(self, route: CompiledRoute, scope: MessageScope, taken: Sequence[int]) -> None:
-        names = [route.cases[index].spec.name for index in taken]
+        names = [route.spec.case_of_row(index).name for index in taken]
         self._coverage.covered.update(CoverageItem("case", f"route {route.spec.name}", name) for name in names)
 
 

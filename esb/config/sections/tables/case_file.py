@@ -1,19 +1,24 @@
-"""`cases = { table = "partners.csv", on = 'header["x-partner"]' }`: one case for each row of a CSV file.
+"""`cases = { table = "partners.csv", on = 'header["x-partner"]' }`: the rows of a CSV file choose the case.
 
 With `when` in place of `on`, the rows have the conditions of a decision table."""
 
 import re
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Hashable, Iterable, Mapping, Sequence
 from difflib import SequenceMatcher
+from functools import cache
 from pathlib import Path
 from typing import Any, Final, Literal, NamedTuple
+from weakref import WeakValueDictionary
+
+from msgspec import Struct
 
 from esb.config.sections.parse_context import ParseContext
 from esb.config.sections.tables.csv_file import (
     CsvFile,
     FileForm,
     check_equal_keys,
+    peek_file,
     read_csv_file,
     warn_about_cells,
 )
@@ -21,6 +26,7 @@ from esb.config.sections.tables.decisions import DecisionOptions, build_decision
 from esb.config.sections.tables.lookups import check_columns
 from esb.config.sections.targets import read_recipients
 from esb.config.specs.components import Place
+from esb.config.tables.case_rows import CaseRow, CaseRows, RowEnding, quote_cel
 from esb.config.tables.csv_cells import CellType, Mark
 from esb.config.tables.decision import Decision, DecisionRule
 from esb.config.tables.lost_zeros import NumberKeys
@@ -29,7 +35,6 @@ from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import TomlFile, message_prefix, suggest_name
 from esb.config.toml.writer import format_value
 from esb.errors import format_answers
-from esb.message.csv.csv_reader import CsvRecord
 from esb.plugin.option_types import Expression
 from esb.plugin.steps import OUTCOME_WORDS
 
@@ -98,12 +103,32 @@ class CaseFileSource(TomlFile):
         self.positions = CellPositions(cells)  # type: ignore[assignment]  # replaces the positions of a TOML file
 
 
-class CaseFile(NamedTuple):
-    """The content of a routing table: its cases as if they were written in the route, and the decision table if it has
-    `when`.
-    """
+class ParsedTable(Struct, frozen=True, weakref=True):
+    """The content of a routing table, as far as it depends only on its bytes and options."""
 
-    cases: list[Any]
+    file: CsvFile
+    rows: CaseRows
+    decision: Decision | None = None
+    number_keys: NumberKeys | None = None
+
+
+_PARSED: Final = WeakValueDictionary[Hashable, ParsedTable]()
+"""The tables without findings that a configuration of this process has. An entry ends with its last configuration."""
+
+
+class TableSource(CaseFileSource):
+    """The origin of a routing table's cases. It keeps the table in `_PARSED`."""
+
+    def __init__(self, folder: Path, table: ParsedTable) -> None:
+        super().__init__(str(folder / table.file.name), folder, table.file)
+        self.table = table
+
+
+class CaseFile(NamedTuple):
+    """The cases of a route as if they were written in it, each with its row index, and their table."""
+
+    cases: Sequence[tuple[int, Any]] = ()
+    rows: CaseRows | None = None
     decision: Decision | None = None
     number_keys: NumberKeys | None = None
 
@@ -126,42 +151,58 @@ def read_case_file(
     """Reads a routing table. Problems are reported at their cell."""
     options = values.convert(value, CaseFileOptions, place, context.diagnostics)
     if options is None or not _check_options(context, options, place):
-        return CaseFile([])
+        return CaseFile()
     for within, text in find_compared(value).items():
         context.add_expression(text, (*place, *within))
+    table = _read_table(context, options, place, match)
+    if table is None:
+        return CaseFile()
+    rows = table.rows
+    source_map = context.diagnostics.source_map
+    source_map.add_rows(place, TableSource(context.base_folder, table))
+    if options.allow is not None:
+        _check_allowed(context, options.allow, rows.rows, place)
+    cases = [(at, write_case(rows, at)) for at in rows.first_rows.values()]
+    if options.otherwise is not None:
+        ends = options.otherwise
+        if isinstance(ends, str):
+            ends = {ends: f"no row of {table.file.name} matches"}
+        written = source_map.require_location((*place, "otherwise"))
+        source_map.add((*place, len(rows.rows)), *written)
+        cases.append((len(rows.rows), {"name": "otherwise", "otherwise": True, **ends}))
+    return CaseFile(cases, rows, table.decision, table.number_keys)
+
+
+def _read_table(
+    context: ParseContext, options: CaseFileOptions, place: Place, match: Literal["first", "all"]
+) -> ParsedTable | None:
+    """Parses the file, unless another configuration has it with the same bytes and options. None after an error."""
+    diagnostics = context.diagnostics
+    settings = (place, match, repr(options))
+    if known := _PARSED.get((settings, peek_file(context.base_folder, options.table, diagnostics))):
+        return known
+    problem_count = len(diagnostics.problems)
     file = read_csv_file(
         context.base_folder,
         options.table,
         options,
         (*place, "table"),
-        context.diagnostics,
+        diagnostics,
         mark=options.decimal,
         wanted=options.read_columns,
     )
     if file is None or file.has_errors() or not _has_case_columns(context, file, options, place):
-        return CaseFile([])
+        return None
     _check_ignored_columns(context, file, options, place)
     warn_about_cells(file, ())
     if options.on is None:
         table = _read_rule_rows(file, options, str(place[1]), match)
     else:
-        table = _read_key_rows(file, options.on)
-    result = table.cases
+        table = _read_key_rows(file, options.table, options.on)
     file.end_reports()
-    source = CaseFileSource(str(context.base_folder / file.name), context.base_folder, file)
-    for index in range(len(result)):
-        context.diagnostics.source_map.add((*place, index), source, (index,))
-    if options.allow is not None:
-        _check_allowed(context, options.allow, result, place)
-    if options.otherwise is not None:
-        ends = options.otherwise
-        if isinstance(ends, str):
-            ends = {ends: f"no row of {file.name} matches"}
-        context.diagnostics.source_map.add(
-            (*place, len(result)), *context.diagnostics.source_map.require_location((*place, "otherwise"))
-        )
-        result.append({"name": "otherwise", "otherwise": True, **ends})
-    return table._replace(cases=result)
+    if len(diagnostics.problems) == problem_count:
+        _PARSED[settings, file.data] = table
+    return table
 
 
 def _check_options(context: ParseContext, options: CaseFileOptions, place: Place) -> bool:
@@ -186,31 +227,31 @@ def _check_options(context: ParseContext, options: CaseFileOptions, place: Place
     return False
 
 
-def _read_key_rows(file: CsvFile, on: str) -> CaseFile:
-    keys = [(row, row.cells[file.columns.index("key")].strip()) for row in file.rows]
-    check_equal_keys(file, "key", keys, on)
+def _read_key_rows(file: CsvFile, name: str, on: str) -> ParsedTable:
+    keys = _read_column(file, "key")
+    check_equal_keys(file, "key", zip(file.rows, keys, strict=True), on)
     warn_about_misread(file, {"key": CellReader(file.parse_number).find_misread_key}, is_blocking=False)
-    cases = [_build_case(file, row, key, f"({on}) == {_quote_cel(key)}") for row, key in keys]
     numbers = file.number_cells(["key"])
-    return CaseFile(cases, number_keys=NumberKeys(on, numbers[0] if numbers else frozenset(), file.name))
+    rows = CaseRows(name, on, _build_rows(file, names=keys, conditions=keys))
+    return ParsedTable(file, rows, number_keys=NumberKeys(on, numbers[0] if numbers else frozenset(), file.name))
 
 
-def _read_rule_rows(file: CsvFile, options: CaseFileOptions, route: str, match: Literal["first", "all"]) -> CaseFile:
+def _read_rule_rows(file: CsvFile, options: CaseFileOptions, route: str, match: Literal["first", "all"]) -> ParsedTable:
     as_decision = DecisionOptions(csv=options.table, when=options.when, match=match, types=options.types)
     rules = read_rules(file, as_decision, results=(), lists_ranges=True)
     if file.has_errors():
-        return CaseFile([])
-    columns = [file.columns.index(column) for column in options.when]
+        return ParsedTable(file, CaseRows(options.table, None, ()))
+    columns = [_read_column(file, column) for column in options.when]
     seen = Counter(["otherwise"])
-    cases = []
-    for row, rule in zip(file.rows, rules, strict=True):
-        cells = [row.cells[column].strip() for column in columns]
+    names = []
+    conditions = []
+    for rule, *cells in zip(rules, *columns, strict=True):
         name = name_conditions(cells)
         seen[name] += 1
-        if seen[name] > 1:
-            name = f"{name} ({seen[name]})"
-        cases.append(_build_case(file, row, name, _describe_rule(rule, options.when.values(), cells)))
-    return CaseFile(cases, build_decision(route, file, rules, as_decision))
+        names.append(f"{name} ({seen[name]})" if seen[name] > 1 else name)
+        conditions.append(_describe_rule(rule, options.when.values(), cells))
+    rows = CaseRows(options.table, None, _build_rows(file, names=names, conditions=conditions))
+    return ParsedTable(file, rows, build_decision(route, file, rules, as_decision))
 
 
 def name_conditions(cells: Iterable[str]) -> str:
@@ -223,13 +264,12 @@ def _describe_rule(rule: DecisionRule, compared: Iterable[str], cells: Sequence[
     return ", ".join([f"{text}: {cell}" for text, cell, test in columns if not test.is_empty]) or "any values"
 
 
-def _check_allowed(
-    context: ParseContext, allowed: Sequence[str], cases: Sequence[Mapping[str, Any]], place: Place
-) -> None:
+def _check_allowed(context: ParseContext, allowed: Sequence[str], rows: Sequence[CaseRow], place: Place) -> None:
     """Reports the names in `allow` that do not exist, and the rows that name another recipient."""
     read_recipients(context, list(allowed), (*place, "allow"))
-    for index, case in enumerate(cases):
-        for name in case.get("to", ()):
+    split_names = cache(_split_names)
+    for index, row in enumerate(rows):
+        for name in split_names(row.ending.to):
             if name not in allowed:
                 message = f'{message_prefix(place)}its table may not choose "{name}"'
                 context.diagnostics.add((*place, index, "to"), "E630", message, describe_allowed(allowed))
@@ -272,7 +312,7 @@ def _check_ignored_columns(context: ParseContext, file: CsvFile, options: CaseFi
     subject = f"the columns {names}" if columns[1:] else f"the column {names}"
     message = f"{message_prefix(place)}esb ignores {subject} of {file.name}, so a row matches whatever it says there"
     compared = options.when or {"key": Expression(str(options.on))}
-    added = {column: f"body.{column}" if column.isidentifier() else f"body[{_quote_cel(column)}]" for column in columns}
+    added = {column: f"body.{column}" if column.isidentifier() else f"body[{quote_cel(column)}]" for column in columns}
     replaced = "when" if options.when else "on"
     answers = [
         (f"when = {format_value({**compared, **added})}", f"in place of {replaced}, for conditions"),
@@ -299,20 +339,32 @@ def _is_near(column: str, name: str) -> bool:
     return has_one_wrong_letter or SequenceMatcher(None, column, name).ratio() >= _NEAR_RATIO
 
 
-def _build_case(file: CsvFile, row: CsvRecord, name: str, when: str) -> Mapping[str, Any]:
-    cells = {
-        column: cell.strip()
-        for column, cell in zip(file.columns, row.cells, strict=True)
-        if column in CASE_COLUMNS and cell.strip()
-    }
-    case: dict[str, Any] = {"name": name, "when": when, **cells}
-    if "to" in cells:
-        case["to"] = [name for name in NAME_SEPARATOR.split(cells["to"]) if name]
-    if "map" in cells:
-        case["do"] = [{"map": case.pop("map")}]
+def _read_column(file: CsvFile, column: str) -> list[str]:
+    """The cells of a column. They are empty if the file lacks it."""
+    index = file.column_index(column)
+    return [""] * len(file.rows) if index is None else [row.cells[index].strip() for row in file.rows]
+
+
+def _build_rows(file: CsvFile, *, names: Iterable[str], conditions: Iterable[str]) -> tuple[CaseRow, ...]:
+    """Builds the rows. `names` are for those without a cell `name`."""
+    endings = map(cache(RowEnding), *(_read_column(file, column) for column in ("to", "map", "drop")))
+    pairs = enumerate(zip(_read_column(file, "name"), names, strict=True), 1)
+    chosen = [written or name or f"case-{number}" for number, (written, name) in pairs]
+    return tuple(map(CaseRow, chosen, conditions, endings, _read_column(file, "note")))
+
+
+def write_case(table: CaseRows, index: int) -> Mapping[str, Any]:
+    """Returns a row as the case that a route would have in its place."""
+    row = table.rows[index]
+    case: dict[str, Any] = {"name": row.name, "when": table.when(index), "note": row.note}
+    if row.ending.to:
+        case["to"] = _split_names(row.ending.to)
+    if row.ending.map:
+        case["do"] = [{"map": row.ending.map}]
+    if row.ending.drop:
+        case["drop"] = row.ending.drop
     return case
 
 
-def _quote_cel(text: str) -> str:
-    """The text as a CEL string literal."""
-    return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'
+def _split_names(cell: str) -> list[str]:
+    return [name for name in NAME_SEPARATOR.split(cell) if name]

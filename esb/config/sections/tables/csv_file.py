@@ -6,11 +6,13 @@ and warns of the traces that a spreadsheet or its user leaves in a table of the 
 
 import re
 from bisect import bisect_right
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from decimal import Decimal
 from operator import attrgetter
 from pathlib import Path
 from typing import Any, Final
+from weakref import WeakValueDictionary
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -42,6 +44,8 @@ MAX_REPORTED_FAULTS: Final = 10
 """Problems reported for one file. Others show up once these are corrected."""
 _DELIMITERS: Final = (";", "\t", "|", ",")
 """Delimiters that are suggested, in this order. The comma is the last one, because names can contain it."""
+_TEXT_TABLES: Final = WeakValueDictionary[Hashable, TextTable]()
+"""An entry ends with the last `CsvFile` that has its rows."""
 
 
 def warn_about_cells(file: CsvFile, results: Collection[str], *, is_only_result: bool = False) -> None:
@@ -170,9 +174,7 @@ class CsvFile:
             refuse_other_format(data)
             if form.sheet or form.range:
                 raise OptionError("sheet", "sheet and range are only for a workbook", "leave them out")
-            text = decode_table(data, form.encoding)
-            used = UsedColumns(wanted) if wanted else frozenset[str]()
-            self._take(read_text_table(text.encode(), form.delimiter, used, max_rows))
+            self._take(_parse_text(data, form, wanted, max_rows))
         self.columns = tuple(spell_columns(self.columns, wanted))
 
     @property
@@ -231,6 +233,7 @@ class CsvFile:
     def _take(self, table: TextTable) -> None:
         """Takes the rows of a CSV file, and reports its findings. A bad row is an error, because a rule that is left
         out would misroute."""
+        self._text_table = table  # keeps it in `_TEXT_TABLES`
         self.delimiter = table.delimiter
         self.columns = table.columns
         self.rows = table.rows
@@ -344,6 +347,17 @@ class CsvFile:
         return cell_number(text, self._mark_of(text), self.delimiter)
 
 
+def _parse_text(data: bytes, form: FileForm, wanted: Collection[str], max_rows: int | None) -> TextTable:
+    """Parses a CSV file, unless this process still has it in use. Raises DecodeError."""
+    key = (data, form.encoding, form.delimiter, frozenset(wanted), max_rows)
+    table = _TEXT_TABLES.get(key)
+    if table is None:
+        used = UsedColumns(wanted) if wanted else frozenset[str]()
+        table = read_text_table(decode_table(data, form.encoding).encode(), form.delimiter, used, max_rows)
+        _TEXT_TABLES[key] = table
+    return table
+
+
 def decode_table(data: bytes, encoding: str | None) -> str:
     """Decodes the file of a table to its text. Raises DecodeError."""
     text = decode_declared(data, str(encoding or "utf-8"))
@@ -352,6 +366,16 @@ def decode_table(data: bytes, encoding: str | None) -> str:
         hint = 'remove it, or write encoding = "utf-16-le" if the file is in UTF-16'
         raise DecodeError(with_hint(f"line {line} has a NUL character", hint), code="M213", line=line)
     return text
+
+
+def peek_file(folder: Path, name: str, diagnostics: Diagnostics) -> bytes | None:
+    """Returns the bytes that `read_csv_file` would parse. None if it would report a problem instead."""
+    stored = diagnostics.source_map.stored_tables.get(f"{LOOKUPS_FOLDER}/{name}")
+    path = folder / LOOKUPS_FOLDER / name
+    with suppress(OSError):
+        if stored is None and Path(name).name == name and path.is_file() and path.stat().st_size <= MAX_BYTES:
+            return path.read_bytes()
+    return stored
 
 
 def read_csv_file(
