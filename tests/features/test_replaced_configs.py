@@ -162,6 +162,8 @@ async def test_the_estimated_size_of_a_configuration_is_near_its_memory(kind: st
     text, files = LARGE[kind]
     async with open_harness(text, files=files) as harness:
         bus = harness.bus
+        for name, rows in files.items():  # an unchanged table would be shared with the running configuration
+            (bus.config.folder / name).write_text(rows + "\n")
         tracemalloc.start()
         try:
             config = load(bus.config.file, registry())

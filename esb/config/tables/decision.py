@@ -2,8 +2,9 @@
 
 import re
 from collections.abc import Callable, Collection, Mapping, Sequence
-from datetime import date
+from datetime import date, tzinfo
 from decimal import Decimal
+from functools import cached_property
 from typing import Any, Final, Literal
 
 from msgspec import Struct
@@ -264,7 +265,7 @@ class DecisionRule(Struct, frozen=True):
     """The number that users see. Rows count from 1, without the header and blank lines."""
 
 
-class Decision(Struct, frozen=True):
+class Decision(Struct, frozen=True, dict=True, weakref=True):
     """A decision table, `[decision.NAME]`, with its rules. `when` has, for each column of conditions, the expression
     whose value is tested.
     """
@@ -280,6 +281,11 @@ class Decision(Struct, frozen=True):
     """The columns of a result as the file spells them, once `with_columns` has changed one."""
     file: str = "the table"
     """Its name in hints."""
+
+    @cached_property
+    def finders(self) -> dict[tuple[tzinfo, str], Any]:
+        """Its indexes, which `finder_of` builds. They live as long as the table."""
+        return {}
 
     @property
     def columns(self) -> tuple[str, ...]:

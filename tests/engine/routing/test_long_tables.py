@@ -1,6 +1,7 @@
 """Rows of a long routing table share their cases, with the results that a case for each row would have."""
 
 import json
+import weakref
 
 import pytest
 from support.small_configs import registry
@@ -12,11 +13,11 @@ from esb.admin.control_bus import create_control_bus
 from esb.admin.messages.past_configs import running_replanner
 from esb.config.hidden_rows import hide_rows
 from esb.config.loader import load, load_with_problems
-from esb.config.sections.tables import case_file
 from esb.config.tables.case_rows import MAX_LISTED_ROWS
 from esb.config.tools.diff import compare_configs
 from esb.config.tools.graph import build_graph
 from esb.dry_run.explain import example_message, explain
+from esb.dry_run.touched_parts import TouchedParts
 from esb.testing.harness import open_harness, write_config
 
 ON = 'on = "body.key"'
@@ -108,13 +109,21 @@ def test_a_later_key_that_on_can_never_equal_is_reported(tmp_path):
 
 @both_kinds
 def test_an_unchanged_table_is_parsed_once_and_ends_with_its_configurations(kind, tmp_path):
-    rows = FILLER + ROWS + "ONCE,,a,,\n"
+    rows = FILLER + ROWS + "ONCE,,a,,\n"  # no other test has this table
     one = load(written(tmp_path / "one", rows, configured(kind)), registry())
     two = load(written(tmp_path / "two", rows, configured(kind, 'about = "new"')), registry())
     changed = load(written(tmp_path / "two", rows.replace("K3,,a", "K3,,b"), configured(kind)), registry())
     assert one.routes["r"].table is two.routes["r"].table is not changed.routes["r"].table
-    del one, two, changed
-    assert not [data for _, data in case_file._PARSED if b"ONCE" in data]
+    parsed = weakref.ref(one.source_map.require_location(("route", "r", "cases", 0)).file.table)
+    del one, two
+    assert parsed() is None
+
+
+def test_an_unchanged_decision_table_is_parsed_once(tmp_path):
+    text = configured(ON, f'[decision.d]\ncsv = "t.csv"\n{WHEN}')
+    one, two = (load(written(tmp_path, "K1,,a,short,\n", text), registry()).decisions["d"] for _ in range(2))
+    assert one is two
+    assert load(written(tmp_path, "K2,,a,short,\n", text), registry()).decisions["d"] != one
 
 
 def test_a_plan_names_the_changed_rows_and_counts_those_beyond_its_limit(tmp_path):
@@ -127,6 +136,15 @@ def test_a_plan_names_the_changed_rows_and_counts_those_beyond_its_limit(tmp_pat
     assert list_changes(FILLER + ROWS.replace("K1,,b,,\n", "")) == ["case K1 is removed"]
     changes = list_changes((FILLER + ROWS).replace(",,a,", ",,b,"))
     assert changes[MAX_LISTED_ROWS:] == ["cases: 1 more rows have changed or moved"]
+
+
+@both_kinds
+def test_a_changed_later_row_is_left_out_until_a_message_reaches_it(kind, tmp_path):
+    before = load(written(tmp_path / "one", FILLER + ROWS, configured(kind)), registry())
+    after = load(written(tmp_path / "two", FILLER + ROWS.replace("K2,,b", "K2,,a"), configured(kind)), registry())
+    touched = TouchedParts(before, after)
+    assert touched.left_out() == ["route r: no compared message has reached it"]
+    assert touched.left_out({"route r"}) == ["route r, case K2: no compared message has reached it"]
 
 
 def test_a_later_row_that_loses_its_protection_is_reported(tmp_path):

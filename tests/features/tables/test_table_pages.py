@@ -140,3 +140,19 @@ async def test_each_kind_of_table_has_its_rows_its_grid_and_its_download(tmp_pat
         pictures = re.findall(r'src="([^"]+\.png)"', await bus.text("/ui/help/tasks/edit-tables.md"))
         responses = [await bus.client.get(urljoin("/ui/help/tasks/", path)) for path in pictures]
         assert [response.content_type for response in responses] == ["image/png"] * 2
+
+
+@pytest.mark.parametrize("note", ["", "<" * 2000], ids=["short rows", "long notes"])
+async def test_the_page_of_a_route_stays_small_and_leads_to_its_table(note: str, tmp_path: Path) -> None:
+    text = """esb = 2
+defaults.owner = "ops"
+target.erp.memory = "erp"
+[route.r]
+from = { memory = "in" }
+cases = { table = "partners.csv", on = "header.partner", otherwise = "park" }
+"""
+    rows = "key,to,note\n" + "".join(f"P{number},erp,{note}\n" for number in range(1000))
+    async with open_page_bus(tmp_path, text, {"lookups/partners.csv": rows}) as bus:
+        page = await bus.text("/ui/routes/r")
+    assert len(page.encode()) < 300_000
+    assert f'more rows than this page shows. <a href="{TABLE}">' in page

@@ -4,12 +4,11 @@ With `when` in place of `on`, the rows have the conditions of a decision table."
 
 import re
 from collections import Counter
-from collections.abc import Hashable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from difflib import SequenceMatcher
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import Any, Final, Literal, NamedTuple
-from weakref import WeakValueDictionary
 
 from msgspec import Struct
 
@@ -18,12 +17,12 @@ from esb.config.sections.tables.csv_file import (
     CsvFile,
     FileForm,
     check_equal_keys,
-    peek_file,
     read_csv_file,
     warn_about_cells,
 )
 from esb.config.sections.tables.decisions import DecisionOptions, build_decision, read_rules, warn_about_misread
 from esb.config.sections.tables.lookups import check_columns
+from esb.config.sections.tables.reuse import read_once
 from esb.config.sections.targets import read_recipients
 from esb.config.specs.components import Place
 from esb.config.tables.case_rows import CaseRow, CaseRows, RowEnding, quote_cel
@@ -112,12 +111,8 @@ class ParsedTable(Struct, frozen=True, weakref=True):
     number_keys: NumberKeys | None = None
 
 
-_PARSED: Final = WeakValueDictionary[Hashable, ParsedTable]()
-"""The tables without findings that a configuration of this process has. An entry ends with its last configuration."""
-
-
 class TableSource(CaseFileSource):
-    """The origin of a routing table's cases. It keeps the table in `_PARSED`."""
+    """The origin of a routing table's cases. It keeps the table alive for `read_once`."""
 
     def __init__(self, folder: Path, table: ParsedTable) -> None:
         super().__init__(str(folder / table.file.name), folder, table.file)
@@ -154,7 +149,8 @@ def read_case_file(
         return CaseFile()
     for within, text in find_compared(value).items():
         context.add_expression(text, (*place, *within))
-    table = _read_table(context, options, place, match)
+    read = partial(_read_table, context, options, place, match)
+    table = read_once(read, context.base_folder, options.table, (place, match, repr(options)), context.diagnostics)
     if table is None:
         return CaseFile()
     rows = table.rows
@@ -176,12 +172,8 @@ def read_case_file(
 def _read_table(
     context: ParseContext, options: CaseFileOptions, place: Place, match: Literal["first", "all"]
 ) -> ParsedTable | None:
-    """Parses the file, unless another configuration has it with the same bytes and options. None after an error."""
+    """Parses and checks the file. None after an error that leaves no rows."""
     diagnostics = context.diagnostics
-    settings = (place, match, repr(options))
-    if known := _PARSED.get((settings, peek_file(context.base_folder, options.table, diagnostics))):
-        return known
-    problem_count = len(diagnostics.problems)
     file = read_csv_file(
         context.base_folder,
         options.table,
@@ -200,8 +192,6 @@ def _read_table(
     else:
         table = _read_key_rows(file, options.table, options.on)
     file.end_reports()
-    if len(diagnostics.problems) == problem_count:
-        _PARSED[settings, file.data] = table
     return table
 
 

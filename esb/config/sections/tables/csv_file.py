@@ -7,7 +7,6 @@ and warns of the traces that a spreadsheet or its user leaves in a table of the 
 import re
 from bisect import bisect_right
 from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
-from contextlib import suppress
 from decimal import Decimal
 from operator import attrgetter
 from pathlib import Path
@@ -366,16 +365,6 @@ def decode_table(data: bytes, encoding: str | None) -> str:
         hint = 'remove it, or write encoding = "utf-16-le" if the file is in UTF-16'
         raise DecodeError(with_hint(f"line {line} has a NUL character", hint), code="M213", line=line)
     return text
-
-
-def peek_file(folder: Path, name: str, diagnostics: Diagnostics) -> bytes | None:
-    """Returns the bytes that `read_csv_file` would parse. None if it would report a problem instead."""
-    stored = diagnostics.source_map.stored_tables.get(f"{LOOKUPS_FOLDER}/{name}")
-    path = folder / LOOKUPS_FOLDER / name
-    with suppress(OSError):
-        if stored is None and Path(name).name == name and path.is_file() and path.stat().st_size <= MAX_BYTES:
-            return path.read_bytes()
-    return stored
 
 
 def read_csv_file(

@@ -1,7 +1,7 @@
 """`[decision.NAME]`: a decision table from a CSV file whose rows are rules."""
 
 from collections.abc import Callable, Mapping, Sequence
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import Any, Final, Literal
 
@@ -14,6 +14,7 @@ from esb.config.sections.tables.csv_file import (
     warn_about_thousands,
 )
 from esb.config.sections.tables.lookups import check_columns
+from esb.config.sections.tables.reuse import read_once
 from esb.config.specs.components import Place
 from esb.config.tables.column_reader import ColumnReader
 from esb.config.tables.csv_cells import CellType, Mark
@@ -53,6 +54,12 @@ def read_decision(folder: Path, name: str, value: Mapping[str, Any], diagnostics
     options = values.convert(value, DecisionOptions, place, diagnostics)
     if options is None:
         return None
+    read = partial(_read_file, folder, name, options, diagnostics)
+    return read_once(read, folder, options.csv, (place, repr(options)), diagnostics)
+
+
+def _read_file(folder: Path, name: str, options: DecisionOptions, diagnostics: Diagnostics) -> Decision | None:
+    place: Place = ("decision", name)
     file = read_csv_file(
         folder,
         options.csv,
