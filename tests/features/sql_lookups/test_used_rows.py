@@ -160,17 +160,18 @@ async def test_a_part_keeps_its_row_while_it_waits(tmp_path: Path) -> None:
         assert [row["price"] for row in sent(shop)] == ["1.50"]
 
 
-async def test_rows_that_share_a_part_record_the_time_of_their_lookup(tmp_path: Path) -> None:
+@pytest.mark.parametrize("step", ['{ map = "row" }', store_in("price")])
+async def test_rows_that_share_a_part_record_the_time_of_their_lookup(tmp_path: Path, step: str) -> None:
     text = CONFIG.replace('out.memory = "out"', 'out = { file = "out", name = "rows.txt", append = true }')
-    steps = '{ read = "json" }, { split = "body.rows", size = 100 }, { map = "row" }, { write = "json" }'
+    steps = f'{{ read = "json" }}, {{ split = "body.rows" }}, {step}, {{ write = "json" }}'
     text += f"do = [{steps}]\n[map.row]\nprice = '{PRICE}'"
     async with open_harness(text, folder=tmp_path, real=["out"]) as shop:
         set_price(shop.bus.config, "1.50")
-        await send(shop, json.dumps({"rows": [{"n": n} for n in range(50)]}))
+        await send(shop, json.dumps({"rows": [{"n": n, "sku": "A1"} for n in range(150)]}))
         query = "SELECT trace FROM message WHERE made = 'part'"
         [(trace,)] = await shop.bus.store.query(lambda db: db.execute(query).fetchall())
         decision = decode_decision(trace)
-        assert (decision["rows"], decision["lookups"]) == (50, {"products": [time_of_rows(shop)]})
+        assert (decision["rows"], decision["lookups"]) == (150, {"products": [time_of_rows(shop)]})
 
 
 @pytest.mark.parametrize(
