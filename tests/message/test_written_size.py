@@ -83,6 +83,12 @@ def test_a_huge_tree_of_a_small_message_is_refused_too(names: str) -> None:
         refuse_large_tree(json_codec() if names == "fields" else xml_codec(), HUGE[names], received=b"{}")
 
 
+@pytest.mark.parametrize("tree", [[{"a": LONG}] * 5000, {"a": {"b": [[LONG] * 50] * 100}}, [{"a": [LONG] * 5000}]])
+def test_the_short_estimate_of_a_small_message_finds_a_list_at_each_level(tree: Any) -> None:
+    with pytest.raises(EncodeError, match="MB or more"):
+        refuse_large_tree(json_codec(), tree, received=b"{}")
+
+
 def test_a_large_message_may_have_a_larger_result() -> None:
     assert (write_limit(b"{}"), write_limit(bytes(20_000_000))) == (128_000_000, 200_000_000)
 

@@ -18,8 +18,7 @@ MAX_GROWTH: Final = 10
 SAMPLE_ITEMS: Final = 32
 """A first estimate reads about so many items of a long list."""
 SMALL_BODY_BYTES: Final = 50_000
-FEW_ITEMS: Final = 2
-"""For a small received body, so many items are enough. One odd item of it cannot fill the memory."""
+"""For a received body up to this size, one item of each list is enough. An odd item of it cannot fill the memory."""
 _REMEDY: Final = "Split the message directly after its read. For a step write you can also raise max_size"
 
 
@@ -63,9 +62,10 @@ def refuse_large_tree(
     if rule.row_bytes:
         rows = tree.get("rows") if type(tree) is dict else tree
         refuse_large_body(rule.row_bytes * len(rows) if type(rows) is list else 0, limit)
-    samples = FEW_ITEMS if 0 < len(received) <= SMALL_BODY_BYTES else SAMPLE_ITEMS
     try:
-        estimate = _Meter(rule.names, limit, is_omitted, samples).measure_value(tree)
+        if 0 < len(received) <= SMALL_BODY_BYTES and _guess_lists({"": tree}) <= limit:
+            return
+        estimate = _Meter(rule.names, limit, is_omitted, SAMPLE_ITEMS).measure_value(tree)
         if estimate > limit and _Meter(rule.names, limit, is_omitted, samples=0).measure_value(tree) > limit:
             refuse_large_body(estimate, limit)
     except RecursionError, TypeError:
@@ -80,6 +80,24 @@ def encode_limited(codec: Any, tree: Any, memory: Any = None, limit: int = MAX_W
     data: bytes = codec.encode(tree, memory)
     refuse_large_body(len(data), limit)
     return data
+
+
+def _guess_lists(fields: dict[str, Any]) -> int:
+    """Guesses the written size of the lists in an object. Only a list can repeat a value without bound."""
+    size = 0
+    for name, value in fields.items():
+        if type(value) is str:
+            continue
+        if type(value) is dict:
+            size += _guess_lists(value)
+        elif type(value) is list:
+            size += _guess_items(name, value)
+    return size
+
+
+def _guess_items(name: str, items: list[Any]) -> int:
+    """Guesses the written size of a list from its middle item, with all names."""
+    return len(items) * (len(name) + _WITH_NAMES.measure_value(items[len(items) // 2])) if items else 0
 
 
 class _Meter(Struct, frozen=True):
@@ -118,7 +136,7 @@ class _Meter(Struct, frozen=True):
 
     def _measure_items(self, items: Sequence[Any]) -> int:
         step = len(items) // self.samples if self.samples else 1
-        if step > 1 and self.names == "items" and self.samples > FEW_ITEMS and _has_inner_levels(items):
+        if step > 1 and self.names == "items" and self.samples > 1 and _has_inner_levels(items):
             step = 1  # one item with a long name above a list can multiply the size
         sample = items[::step] if step > 1 else items
         size = 0
@@ -127,6 +145,9 @@ class _Meter(Struct, frozen=True):
             if size > self.enough:
                 break
         return size * len(items) // len(sample) if step > 1 else size
+
+
+_WITH_NAMES: Final = _Meter("items", MAX_WRITTEN_BYTES, None, samples=1)
 
 
 def _has_inner_levels(items: Sequence[Any]) -> bool:
