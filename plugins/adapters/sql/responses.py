@@ -1,6 +1,7 @@
 """Makes the response of a delivery from the rows or the outputs that its statement returns."""
 
 from collections.abc import Sequence
+from itertools import zip_longest
 from typing import Final
 
 from esb_plugins.adapters.sql.column_traits import with_partial_dates
@@ -11,6 +12,7 @@ from esb_plugins.adapters.sql.database import (
     TooLarge,
     Values,
 )
+from esb_plugins.adapters.sql.drivers.threaded import ThreadedDatabase
 from esb_plugins.adapters.sql.items import (
     REPEAT,
     Item,
@@ -64,20 +66,43 @@ class Responder:
         has_only_outputs = bool(self._options.outputs) and self._options.rows is None
         return item.delivery.wants_response or (has_only_outputs and len(item.bound) == 1)
 
+    async def fetch_ahead(self, session: Session, items: Sequence[Item]) -> list[Rows]:
+        """Returns the results of the first items, if a blocking driver can run their queries in one call.
+
+        The change to its thread and back costs more than a small query.
+        """
+        database = session.database
+        are_alike = len(items) > 1 and all(len(item.bound) == 1 and self.is_needed(item) for item in items)
+        if not (are_alike and self._only_reads and isinstance(database, ThreadedDatabase)) or self._options.outputs:
+            return []
+        assert isinstance(session.writer, StatementWriter)
+        sql = self._limited(database, without_end(session.writer.statement.sql))
+        queries = [values for item in items for _, values in item.bound]
+        with database.limit_bytes(_SLACK_BYTES):
+            return await database.fetch_each(sql, queries, self._limit + 1)
+
+    def _limited(self, database: Database, query: str) -> str:
+        return database.dialect.limited.format(query=query, count=self._limit + 1)
+
     async def run(
-        self, database: Database, statement: Statement, bound: Sequence[BoundRow], delivery: Delivery
+        self,
+        database: Database,
+        statement: Statement,
+        bound: Sequence[BoundRow],
+        delivery: Delivery,
+        fetched: Rows | None = None,
     ) -> Receipt:
         """Runs the statement in the open transaction, once for each row of parameters. Raises Rejected for a result
-        that cannot be a response; the transaction must then be undone."""
+        that cannot be a response; the transaction must then be undone. `fetched` is a result of `fetch_ahead`."""
         query = without_end(statement.sql) if self._only_reads else None
         if query is not None:
-            statement = replace(statement, sql=database.dialect.limited.format(query=query, count=self._limit + 1))
+            statement = replace(statement, sql=self._limited(database, query))
         bodies: list[bytes] = []
         room = MAX_RESPONSE_BYTES
         for _, values in bound:
             try:
                 with database.limit_bytes(max(room, 0) + _SLACK_BYTES):
-                    found = await self._fetch(database, statement, values)
+                    found = await self._fetch(database, statement, values) if fetched is None else fetched
             except ParameterRefused as refusal:
                 refusal.blame(values)
                 raise
@@ -142,7 +167,13 @@ def _reply(text: str) -> Reply:
     return Reply(status=404 if text == _NO_ROW else 200, body=text.encode())
 
 
-async def respond(responder: Responder, session: Session, item: Item, known: set[str]) -> Receipt:
+async def respond(responder: Responder, session: Session, items: Sequence[Item], known: set[str]) -> list[Receipt]:
+    """Runs the statement for each delivery, and returns their receipts."""
+    fetched = await responder.fetch_ahead(session, items)
+    return [await _respond(responder, session, item, known, rows) for item, rows in zip_longest(items, fetched)]
+
+
+async def _respond(responder: Responder, session: Session, item: Item, known: set[str], rows: Rows | None) -> Receipt:
     """Runs the statement for one delivery, and returns its receipt with the response, if one is wanted.
 
     A delivery that the database has already (`known`) gets the saved rows.
@@ -154,7 +185,7 @@ async def respond(responder: Responder, session: Session, item: Item, known: set
         return Receipt(note=REPEAT.note, reply=await responder.saved(session.database, name))
     if responder.is_needed(item):
         try:
-            return await responder.run(session.database, writer.statement, item.bound, item.delivery)
+            return await responder.run(session.database, writer.statement, item.bound, item.delivery, rows)
         except TooLarge:
             item.result = Rejected(_TOO_LARGE)
             raise
