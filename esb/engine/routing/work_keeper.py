@@ -66,19 +66,19 @@ class WorkKeeper:
             return record
         return replace(record, kept=self.keep_message(row, pending.messages[0]))
 
-    def keep_message(self, row: OpenMessage, message: Message) -> Kept | None:
+    def keep_message(self, row: OpenMessage, message: Message, *, is_in_page: bool = False) -> Kept | None:
         """Reserves a cache entry for a message as it arrives at the staged step where its `row` waits. Returns None if
-        it cannot be cached.
+        it cannot be cached. A message that `is_in_page` waits in memory for the reply to its read.
         """
-        only_reads = row.headers.get(CALLER_HEADER) == ONLY_READS
-        if not only_reads and not self._cache.has_room(row.size * _DOCUMENT_PER_BYTE):
+        stays_in_memory = is_in_page or row.headers.get(CALLER_HEADER) == ONLY_READS
+        if not stays_in_memory and not self._cache.has_room(row.size * _DOCUMENT_PER_BYTE):
             return None
         if self._has_foreign_steps:  # such a step may fill the same map for each message
             try:
                 message = replace(message, **_copy_trees(message))
             except TypeError, RecursionError:
                 return None
-        if only_reads:  # it goes on in memory, where it needs no room in the cache
+        if stays_in_memory:  # it needs no room in the cache
             return Kept.outside_cache(message)
         size = _message_bytes(message)
         for answers in row.answers.values():

@@ -25,11 +25,13 @@ from esb.engine.routing.reply_correlation import (
 from esb.engine.routing.work_keeper import inputs_of
 from esb.engine.staged.kept_plans import KeptPlans
 from esb.engine.staged.parallel_requests import ParallelRequests
+from esb.engine.staged.read_pages import Read, ReadPage, ReadPages, can_go_in_page
 from esb.engine.staged.request_protocol import StepRequests
 from esb.engine.staged.resume import (
     NextPlan,
     Resumed,
     decisions_of,
+    is_slow,
     plan_in_turn,
     read_body,
     restore,
@@ -144,12 +146,16 @@ class RequestReply:
         self._answered_rows: set[int] = set()
         self._failed_rows: set[int] = set()  # the store or a disk could not take their progress
         self._is_resumed = False
+        self._pages = ReadPages(context)
+        self._passed_to = 0
+        """The row up to which the messages of other routes have passed those of a route with too many open reads."""
         self.cache = self._parallel.cache
         self.kept_plans = KeptPlans(context, reply_specs, self._notify)
 
     def on_outcome(self, delivery: StoredDelivery) -> None:
-        """Wakes the message of a request whose outcome has been committed."""
-        self.wake(delivery.message)
+        """Wakes the message of a request whose outcome has been committed, unless it has continued with its page."""
+        if not delivery.is_unsaved:
+            self.wake(delivery.message)
 
     def wake(self, message: int) -> None:
         """Schedules a message for planning, because it has a new reply on disk or will get none."""
@@ -159,11 +165,14 @@ class RequestReply:
     @property
     def is_idle(self) -> bool:
         """Whether every remaining message waits for a reply or for its time."""
-        return self._loop.is_idle
+        return self._loop.is_idle and not self._pages.reads
 
     async def run(self) -> None:
         """Processes the waiting messages, then waits for more. Runs until cancelled."""
-        await self._loop.run(self._process)
+        try:
+            await self._loop.run(self._process)
+        finally:
+            self._pages.close_all()
 
     async def _process(self) -> float | None:
         """Processes the messages that can continue. Returns the time of the next run."""
@@ -176,11 +185,15 @@ class RequestReply:
             return await self._process_all()
         except StoreError, OSError:
             self._is_resumed = False  # the rows that were taken from `_answered_rows` are lost
+            self._pages.close_all()
             raise
 
     async def _resume(self) -> None:
         """Processes all stored messages once, since replies may have come just before the last shutdown. Later replies
-        are reported by `on_outcome` and `wake`."""
+        are reported by `on_outcome` and `wake`.
+
+        Their reads are stored before they are sent, so that the crashes of a request that ends the process are counted.
+        """
         last = await self._store.read(step_requests.last_message_row)
         await self._context.process_staged("remote", last, PAGE_MESSAGES, self._process_page)
 
@@ -190,26 +203,53 @@ class RequestReply:
         after = 0
         seen = set[int]()
         while True:
+            for decided in self._pages.list_decided():
+                await self._end_page(decided)
+            full_routes = self._pages.find_full_routes()
             # Read once: an operator may confirm the clock during the queries below.
             now = self._context.clock.now()
             is_unconfirmed = self._store.maintenance.is_clock_unconfirmed
             answered = sorted(self._answered_rows)[:PAGE_MESSAGES]
             self._answered_rows.difference_update(answered)
-            page = await self._store.read(self._read_page, answered, after, seen, None if is_unconfirmed else now)
+            read_page = partial(
+                self._read_page,
+                answered=answered,
+                after=self._passed_to if full_routes else after,
+                seen=seen,
+                full_routes=full_routes,
+                now=None if is_unconfirmed else now,
+            )
+            page = await self._store.read(read_page)
             if not (answered or page.overdue or page.ready):
                 return now + CLOCK_CHECK_S if is_unconfirmed else page.next_deadline
-            after = page.ready[-1] if page.ready else after
+            if page.ready and full_routes:
+                self._passed_to = page.ready[-1]
+            elif page.ready:
+                after = page.ready[-1]
             seen |= page.overdue  # a message whose route this machine cannot run stays overdue
             await self._process_page(page.messages)
 
     def _read_page(
-        self, db: sqlite3.Connection, answered: Sequence[int], after: int, seen: set[int], now: float | None
+        self,
+        db: sqlite3.Connection,
+        *,
+        answered: Sequence[int],
+        after: int,
+        seen: set[int],
+        full_routes: set[str],
+        now: float | None,
     ) -> Page:
-        """Reads the next messages in one call of the store's thread. Without `now` none is overdue."""
+        """Reads the next messages in one call of the store's thread. Without `now` none is overdue. The ready messages
+        of `full_routes` are left for later, and so are all whose reads are under way.
+        """
         late = [] if now is None else step_requests.read_overdue(db, now, PAGE_MESSAGES + len(seen))
         overdue = set(late) - seen
-        ready = step_requests.read_ready(db, after, PAGE_MESSAGES)
-        rows = [*{*answered, *overdue, *ready}]
+        reading = self._pages.reads
+        found = step_requests.read_ready(db, after, PAGE_MESSAGES + len(reading))
+        found = [(row, route) for row, route in found if row not in reading][:PAGE_MESSAGES]
+        ready = [row for row, _ in found]
+        admitted = [row for row, route in found if route not in full_routes]
+        rows = [row for row in {*answered, *overdue, *admitted} if row not in reading]
         if rows:
             return Page(overdue, ready, messages=asking_messages(db, rows, self._store.bodies.file))
         return Page(overdue, ready, next_deadline=None if now is None else step_requests.next_overdue(db, now))
@@ -218,16 +258,18 @@ class RequestReply:
         """Processes one page. A message that was being processed at a crash is processed alone, so that it cannot
         affect others; after several crashes it is quarantined."""
         crashes = {row.row: self._context.count_crashes(row) for row in rows}
-        await self._plan_isolated([row for row in rows if not crashes[row.row]])
+        await self._plan_isolated([row for row in rows if not crashes[row.row]], may_read_first=self._is_resumed)
         for row in rows:
             if is_poison(crashes[row.row]):
                 await self._quarantine(row, await self._context.forget_crashes(row, crashes[row.row]), "poison")
             elif crashes[row.row]:
                 await self._plan_isolated([row])
 
-    async def _plan_isolated(self, rows: Sequence[OpenMessage]) -> None:
-        """Plans and commits the messages together, and one by one after a failure."""
-        await process_isolated(rows, self._plan_and_commit, self._on_failure)
+    async def _plan_isolated(self, rows: Sequence[OpenMessage], *, may_read_first: bool = False) -> None:
+        """Plans and commits the messages together, and one by one after a failure. With `may_read_first` their reads
+        may be sent before they are stored.
+        """
+        await process_isolated(rows, partial(self._plan_and_commit, may_read_first=may_read_first), self._on_failure)
 
     async def _on_failure(self, row: OpenMessage, error: Exception) -> None:
         """Handles a message that cannot be planned. After an error of the store or the disk it is tried again, else it
@@ -242,9 +284,10 @@ class RequestReply:
     async def _quarantine(self, row: OpenMessage, reason: str, cause: Cause = "") -> None:
         await self._commit([RequestTurn(StageProgress(message=row, state="quarantined", reason=reason, cause=cause))])
 
-    async def _plan_and_commit(self, rows: Sequence[OpenMessage]) -> Sequence[OpenMessage]:
+    async def _plan_and_commit(self, rows: Sequence[OpenMessage], *, may_read_first: bool) -> Sequence[OpenMessage]:
         """Plans the messages one after the other in one thread, and commits them together. Returns the messages that
         were not planned because an earlier one took long."""
+        rows = [row for row in rows if row.row not in self._pages.reads]  # a failed commit leaves pages open
         found, lost = await self._context.find_planners(rows)
         found.sort(key=lambda item: is_slow(*item))
         now = (
@@ -253,16 +296,53 @@ class RequestReply:
         places = [position_of(planner, row) for planner, row in found]
         known = [self._known.get(row.uid, place) for (_, row), place in zip(found, places, strict=True)]
         states = await self._store.read(step_requests.read_request_states, places, known, now)
-        with ExitStack() as tracked:
-            for row in rows:
-                tracked.enter_context(self._context.track(row))
-            planned = await asyncio.to_thread(self._plan_turns, found, states)
-        for place, state, turn in zip(places, states, planned, strict=False):
-            if turn is not None:
-                self._known.keep(place, state, turn)
-        await self._commit([*map(RequestTurn, lost), *(turn for turn in planned if turn is not None)])
+        planned = await self._plan_in_thread(found, states)
+        reads = []
+        for (planner, _), place, state, turn in zip(found, places, states, planned, strict=False):
+            if turn is None:
+                continue
+            self._known.keep(place, state, turn)
+            if can_go_in_page(planner, turn, self._context.clock.now()):
+                reads.append(Read(planner, state, turn))
+        if may_read_first:
+            self._pages.send(reads)
+        reading = self._pages.reads
+        for read in reads:
+            if read.row.row not in reading:
+                read.keep_message(self._store.kept)
+        turns = [turn for turn in planned if turn is not None and turn.progress.message.row not in reading]
+        await self._commit([*map(RequestTurn, lost), *turns])
         await self._answer_stuck([row.uid for (_, row), turn in zip(found, planned, strict=False) if turn is None])
         return [row for _, row in found[len(planned) :]]
+
+    async def _end_page(self, page: ReadPage) -> None:
+        """Continues the messages of a page that have their replies, and stores the requests of the others.
+
+        After a failure all begin again with stored requests, which finds the faulty message.
+        """
+        answered = page.list_answered()
+        found = [(item.read.planner, item.read.row) for item in answered]
+        try:
+            with self._pages.ending(page):
+                planned = await self._plan_in_thread(found, [item.state for item in answered])
+                pairs = zip(answered, planned, strict=False)
+                continued = [replace(turn, read=item.past) for item, turn in pairs if turn is not None]
+                others = page.list_others(continued)
+                for read in others:
+                    read.keep_message(self._store.kept)
+                await self._commit([*continued, *(read.turn for read in others)])
+        except Exception as error:
+            log.warning("a page of %d reads has failed, and is repeated: %s", len(page.reads), type(error).__name__)
+            await self._plan_isolated([read.turn.progress.message for read in page.reads.values()])
+
+    async def _plan_in_thread(
+        self, found: Sequence[tuple[Planner, OpenMessage]], states: Sequence[StepState]
+    ) -> list[RequestTurn | None]:
+        """Plans the next turn of each message, while the journal records them as in progress."""
+        with ExitStack() as tracked:
+            for _, row in found:
+                tracked.enter_context(self._context.track(row))
+            return await asyncio.to_thread(self._plan_turns, found, states)
 
     async def _answer_stuck(self, uids: Sequence[str]) -> None:
         """Replies to the senders of messages that wait for a parked request, as their timeout would."""
@@ -291,10 +371,18 @@ class RequestReply:
         kept = cache.take(row.row)
         if kept is not None and not cache.is_valid(kept, inputs_of(row)):
             kept = None
+        read = self._pages.reads.get(row.row)
+        if read is not None:
+            return self.plan_turn(planner, row, state, {}, kept or read.turn.progress.kept)
         restored: dict[str, Resumed] = {}
         turn = self.plan_turn(planner, row, state, restored, kept)
-        if planner.keeper is not None and (turn is None or turn.progress.stage == row.stage):
-            cache.update({row.row: kept or planner.keeper.keep_message(row, restored[row.stage].message)})
+        if planner.keeper is None or (turn is not None and turn.progress.stage != row.stage):
+            return turn
+        message = restored[row.stage].message
+        if turn is not None and kept is None and can_go_in_page(planner, turn, self._context.clock.now()):
+            kept = planner.keeper.keep_message(row, message, is_in_page=True)
+            return replace(turn, progress=replace(turn.progress, kept=kept))
+        cache.update({row.row: kept or planner.keeper.keep_message(row, message)})
         return turn
 
     def plan_turn(
@@ -335,6 +423,7 @@ class RequestReply:
             return
         turns = [self._with_reply_deadline(self._hold_unawaited_refusal(turn)) for turn in turns]
         if deliveries := await asyncio.shield(self._store.staged.save_requests(turns)):
+            self._store.unsaved.adopt(deliveries)
             self._context.enqueue(deliveries)
         for turn in turns:
             self._notify(turn.progress)
@@ -380,11 +469,8 @@ class RequestReply:
         self._context.wake_group_of(message)
         if Stage.parse(progress.stage).kind != "remote":
             self._on_answered(message.route, message.uid)
-
-
-def is_slow(planner: Planner, row: OpenMessage) -> bool:
-    """Whether planning may take long: a step blocks, or the body is large."""
-    return planner.route.blocking or row.body_file is not None
+        elif message.row <= self._passed_to and self._pages.reads and message.made != "part":
+            self.wake(message.row)  # it passes the rows that wait for their pages at its next step too
 
 
 def position_of(planner: Planner, row: OpenMessage) -> StepPlace:

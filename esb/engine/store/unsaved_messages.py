@@ -26,13 +26,16 @@ class UnsavedChunk:
     """A group of messages of one route that are sent first, and then committed together.
 
     `rows` are the deliveries of the messages that can be sent first. `closed` is done when the commit has succeeded or
-    failed.
+    failed. `outcomes` are those that have come, by the row of the delivery. With `ends_at_failure` the first failure
+    ends the wait for the others.
     """
 
     def __init__(self, messages: Sequence[NewMessage | None], numbers: RowNumbers, now: float) -> None:
         self._own_rows = [[] if new is None else _deliveries(new, numbers, now) for new in messages]
         self.rows = {row.row: row for rows in self._own_rows for row in rows}
         self._undelivered = set(self.rows)
+        self.outcomes: dict[int, Settlement] = {}
+        self.ends_at_failure = True
         self._is_decided = asyncio.Event()
         self.saving: asyncio.Future[Any] | None = None
         self.closed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -44,10 +47,10 @@ class UnsavedChunk:
         """
         return bool(self.rows) and send_unsaved(list(self.rows.values()))
 
-    async def wait(self) -> None:
-        """Waits until all are delivered or one has another outcome, SEND_FIRST_S at most."""
+    async def wait(self, limit_s: float | None = None) -> None:
+        """Waits until all have an outcome, or a failure ends the wait. The default limit is SEND_FIRST_S."""
         with suppress(TimeoutError):
-            async with asyncio.timeout(SEND_FIRST_S):
+            async with asyncio.timeout(limit_s or SEND_FIRST_S):
                 await self._is_decided.wait()
 
     async def commit[T](self, saving: Awaitable[T]) -> T:
@@ -62,7 +65,8 @@ class UnsavedChunk:
         own = [item for item in settlements if item.delivery.row in self.rows]
         delivered = [item.delivery.row for item in own if lifecycle.is_simple_delivered(item)]
         self._undelivered.difference_update(delivered)
-        if len(delivered) < len(own) or not self._undelivered:
+        self.outcomes |= {item.delivery.row: item for item in own}
+        if len(self.outcomes) == len(self.rows) or (self.ends_at_failure and len(delivered) < len(own)):
             self._is_decided.set()
         return bool(own)
 
@@ -152,7 +156,14 @@ class UnsavedMessages:
         return asyncio.ensure_future(self._settle_after(commits, settlements))
 
     async def settle(self, settlement: Settlement) -> SettlementResult:
-        return (await self.settle_all([settlement]))[0]
+        """Settles the outcome of one unsaved delivery."""
+        number = settlement.delivery.row
+        for chunk in self._chunks:
+            if number in chunk.rows:
+                chunk.note_outcomes([settlement])
+                await asyncio.shield(chunk.closed)
+                break
+        return (await self._settle_after((), [settlement]))[0]
 
     async def _settle_after(
         self, commits: Sequence[asyncio.Future[None]], settlements: Sequence[Settlement]

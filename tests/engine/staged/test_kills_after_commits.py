@@ -40,6 +40,8 @@ DO = {
     "ask": '{ ask = ["crm", "bank"], with = "{body.n}", need = "all", into = "body.told" }, { write = "json" }',
     "call": '{ ask = ["route:price"], with = "{body}", into = "body.price" }, { write = "json" }',
     "loop": """{ loop = "crm", into = "body.job", while = 'body.job.said < 3', every = "1m", most = 9 }, { write = "json" }""",
+    "page": """{ set = { "body" = '{"rows": [body]}' } }, { split = "body.rows" },
+{ enrich = "crm", only_reads = true, with = "{body.n}", into = "body.told" }, { write = "json" }""",
     "delay": '{ delay = "10m" }',
     "claim": '{ store_body_over = "5B" }',
     "branch": '{ tap = "bank" }',

@@ -12,6 +12,7 @@ from esb.engine.store.body_rows import BodyRows, has_large_bodies
 from esb.engine.store.outbox import transitions
 from esb.engine.store.outbox.facts import IS_TO_RECIPIENT, STEP_OF_REQUEST, Stage
 from esb.engine.store.outbox.newer_values import NewerValues
+from esb.engine.store.outbox.request_history import save_reads
 from esb.engine.store.outbox.rows import HELD_STATES, RowNumbers, pack, unpack_values
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.parts.numbering import number_rows
@@ -143,6 +144,7 @@ class StagedMessages:
         ready = [replace(turn, progress=await self._prepare_progress(turn.progress)) for turn in turns]
 
         def commit(transaction: Transaction) -> list[StoredDelivery]:
+            save_reads(transaction, [turn.read for turn in ready if turn.read is not None])
             due = step_requests.commit_turns(transaction, ready)
             return due + [row for turn in ready for row in supersede_failures(transaction, turn.progress)]
 

@@ -14,7 +14,7 @@ from esb.engine.store.outbox.accounting import WAITING_STATES
 from esb.engine.store.outbox.facts import ASKING_STEP, IS_ASKING, IS_REQUEST, Stage, step_of_request
 from esb.engine.store.outbox.rows import DECODE_ERRORS, pack, unpack_response, unreadable
 from esb.engine.store.outbox.transaction import Transaction
-from esb.engine.store.records import StoredDelivery
+from esb.engine.store.records import NewDelivery, PastAnswer, Settlement, StoredDelivery
 from esb.engine.store.sqlite.selects import select_value
 from esb.engine.store.staged import final_answers, sequential_requests
 from esb.engine.store.staged.continuation import commit_progress
@@ -28,7 +28,7 @@ from esb.engine.store.staged.sequential_requests import (
     SequenceState,
     failure_of,
 )
-from esb.engine.store.staged.stages import StageProgress
+from esb.engine.store.staged.stages import OpenMessage, StageProgress
 from esb.message.delivery_marks import UNREADABLE_KEY
 from esb.plugin.remote_steps import UNDO_PREFIX, Answer
 
@@ -59,7 +59,7 @@ UNION ALL SELECT m.id FROM family f CROSS JOIN message m ON m.parent = f.id AND 
 UNION ALL SELECT m.id FROM family f CROSS JOIN message m ON m.parent = f.id AND m.part > :parts AND m.made = 'call'
 WHERE (SELECT parts = 0 OR EXISTS (SELECT 1 FROM answer WHERE message = f.id) FROM message WHERE id = f.id))
 SELECT a.about, a.data FROM family f JOIN answer a ON a.message = f.id WHERE a.data IS NOT NULL"""
-_READY = f"""SELECT id FROM message WHERE open = 1 AND {IS_ASKING} AND id > ?
+_READY = f"""SELECT id, route FROM message WHERE open = 1 AND {IS_ASKING} AND id > ?
 ORDER BY id LIMIT ?"""
 _OVERDUE = f"""SELECT message FROM delivery WHERE {IS_REQUEST} AND expires IS NOT NULL AND ended_at IS NULL
 AND expires <= ? ORDER BY expires LIMIT ?"""
@@ -90,12 +90,22 @@ class StepPlace(NamedTuple):
     name: str | None
 
 
+class PastRead(Struct, frozen=True):
+    """A request of a stored message that was answered before it had a row."""
+
+    message: OpenMessage
+    delivery: NewDelivery
+    answer: PastAnswer
+    outcome: Settlement
+
+
 class RequestTurn(Struct, frozen=True):
     """One round of a message in a step with requests, to be committed: the requests that it sends, or how it continues.
 
     `answers` are those that are not on disk yet, `requests` the fingerprints of new requests, and `labels` their
     labels. `number` is that of the new delivery where requests are made one after the other. `calls` are earlier calls
-    of routes that are resumed in the place of new messages, by the uids of these.
+    of routes that are resumed in the place of new messages, by the uids of these. `read` is the unsaved request with
+    whose reply the message continues.
     """
 
     progress: StageProgress
@@ -104,6 +114,7 @@ class RequestTurn(Struct, frozen=True):
     labels: Mapping[str, str] = {}
     number: int | None = None
     calls: Mapping[str, ResumedCall] = {}
+    read: PastRead | None = None
 
 
 class RequestState(Struct, frozen=True):
@@ -263,11 +274,11 @@ def last_message_row(db: sqlite3.Connection) -> int:
     return found
 
 
-def read_ready(db: sqlite3.Connection, after: int, limit: int) -> list[int]:
-    """Returns the rows of the messages at a step with requests that have sent none yet, or wait for no answer any
-    more.
+def read_ready(db: sqlite3.Connection, after: int, limit: int) -> list[tuple[int, str]]:
+    """Returns the row and the route of the messages at a step with requests that have sent none yet, or wait for no
+    answer any more.
     """
-    return [row for (row,) in db.execute(_READY, (after, limit))]
+    return db.execute(_READY, (after, limit)).fetchall()
 
 
 def read_overdue(db: sqlite3.Connection, now: float, limit: int) -> list[int]:
