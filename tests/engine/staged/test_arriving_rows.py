@@ -36,7 +36,9 @@ FROM message m JOIN body b ON b.id = m.body WHERE m.made = 'part' ORDER BY m.id"
 
 def config(format: str = "csv", step: str = WHOLE) -> str:
     return f"""{BEGIN}[target.erp]
-memory = "erp"
+file = "out"
+name = "all.jsonl"
+append = true
 [route.r]
 from = {{ memory = "r" }}
 do = [
