@@ -1,5 +1,6 @@
 """Rows that share a plan get the plans, notes, doubts and notices that they get alone, behind each step that allows it."""
 
+import gc
 from collections import Counter
 from typing import Any
 
@@ -8,6 +9,7 @@ from esb_plugins.formats.json import JsonCodec, Options
 
 from esb.engine.routing.guesses.guess_places import add_maker
 from esb.engine.routing.plan_context import decode_decisions
+from esb.engine.routing.plan_record import Unplanned
 from esb.engine.staged import part_reader
 from esb.engine.staged.part_reader import PartReader
 from esb.engine.staged.row_parts import PlannedRows, join_rows
@@ -204,3 +206,14 @@ async def test_an_attribute_that_a_map_leaves_out_is_logged_on_both_ways(caplog:
     plans = await compare(f'{{ map = "copies" }}, {JSON}', body=body)
     assert plans[44].deliveries[0].body.data == b'{"sku":"A44"}'
     assert caplog.text.count("leaves out the attribute @kind") == 2
+
+
+@pytest.mark.slow
+async def test_a_row_that_a_step_ends_is_freed_without_the_garbage_collector() -> None:
+    gc.collect()
+    gc.disable()
+    try:
+        await compare(f"{STEPS['keep']}, {JSON}", "json")
+        assert not [item for item in gc.get_objects() if type(item) is Unplanned]
+    finally:
+        gc.enable()
