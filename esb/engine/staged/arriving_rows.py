@@ -18,9 +18,7 @@ from esb.engine.store.records import NewMessage
 from esb.engine.store.staged.aggregates import AggregationCommit
 from esb.engine.store.staged.stages import StageProgress, as_stored
 from esb.message.delivery_marks import RELEASED_KEY
-from esb.message.guesses import WORK, call_with
 from esb.message.message import PROBE_HEADER
-from esb.plugin.codecs import Codec
 
 
 def can_arrive_at_once(route: CompiledRoute, chunk: StageProgress) -> bool:
@@ -47,18 +45,18 @@ class ArrivingRows(Struct, frozen=True):
     chunk: StageProgress
 
     def find_arrivals(self, context: StageContext) -> list[Arrival | StageProgress]:
-        """Finds the group of each row that has reached the step, within its time limit. Call this in a thread."""
-        guard = context.watchdog.guard_in_thread
-        owner = f"route {self.chunk.message.route}"
-        return [
-            call_with(WORK, self.planner.work_on(new.uid), guard, owner, new.body.size, self._arrive, new, context.json)
-            for new in self.chunk.made
-            if new.stage
-        ]
-
-    def _arrive(self, new: NewMessage, json: Codec) -> Arrival | StageProgress:
-        row = replace(as_stored(new, None), row=new.row)
-        return arrive(Resumed(self.planner, row, self.chunk.arrived[new.uid], self.stop, decisions_of(row), json=json))
+        """Finds the group of each row that has reached the step, each within a time limit of its own. Call this in a
+        thread of the watchdog.
+        """
+        call = context.watchdog.thread_call
+        found = []
+        for new in self.chunk.made:
+            if new.stage:
+                call.renew(new.body.size)
+                row = replace(as_stored(new, None), row=new.row)
+                message = self.chunk.arrived[new.uid]
+                found.append(arrive(Resumed(self.planner, row, message, self.stop, decisions_of(row), context.json)))
+        return found
 
     def add_to(self, changes: AggregationCommit) -> AggregationCommit:
         """Adds the chunk to the changes that its rows have caused. A row that a group has taken is stored as gathered.
