@@ -123,10 +123,10 @@ async def test_no_message_is_stored_behind_one_that_the_store_refuses(
 ) -> None:
     accept = lifecycle.accept
 
-    def fail_for_second(transaction: Any, pending_writes: Any) -> Any:
+    def fail_for_second(transaction: Any, pending_writes: Any, *, has_turns: bool) -> Any:
         if any(item.acceptance.source_id == "0:1" for item in pending_writes):
             raise sqlite3.OperationalError("out of memory")
-        return accept(transaction, pending_writes)
+        return accept(transaction, pending_writes, has_turns=has_turns)
 
     monkeypatch.setattr(lifecycle, "accept", fail_for_second)
     batch = [item if has_position else replace(item, position=None, in_order=True) for item in records(range(4))]

@@ -17,9 +17,13 @@ from esb.engine.store.staged.stages import StageProgress
 
 
 class FreeTurns:
-    """Checks the free turns of the messages that one transaction stores, in their order."""
+    """Checks the free turns of the messages that one transaction stores, in their order.
 
-    def __init__(self, transaction: Transaction) -> None:
+    With `has_turns=False` the caller knows that no stored message is in a line, which spares the queries.
+    """
+
+    def __init__(self, transaction: Transaction, *, has_turns: bool = True) -> None:
+        self._has_turns = has_turns
         self._transaction = transaction
         self._db = transaction.db
         self._joined = {(turn.line, turn.key) for _, turn in transaction.new_turns}
@@ -104,13 +108,13 @@ class FreeTurns:
         if self._is_behind_list(turn, own_row):
             return True
         if turn.line not in self._has_rows:
-            self._has_rows[turn.line] = turns.has_line(self._db, turn.line)
+            self._has_rows[turn.line] = self._has_turns and turns.has_line(self._db, turn.line)
         return self._has_rows[turn.line] and turns.has_other_first(self._db, turn, own_row)
 
     def _is_behind_list(self, turn: Turn, own_row: int) -> bool:
-        if turn.line not in self._first_lists:
+        if self._has_turns and turn.line not in self._first_lists:
             self._first_lists[turn.line] = turns.read_first_list(self._db, turn.line)
-        first = self._first_lists[turn.line]
+        first = self._first_lists.get(turn.line)
         if turn.age or own_row:
             return first is not None and first[1] < (turn.age or turns.read_age(self._db, own_row))
         return first is not None or (bool(self._joined) and (lists_line(turn.line), "") in self._joined)

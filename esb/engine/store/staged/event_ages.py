@@ -70,7 +70,8 @@ def guard_accepted(
 
 
 def _may_be_older(acceptance: Acceptance) -> bool:
-    return acceptance.as_of is not None or "event" in acceptance.message.source
+    source = acceptance.message.source
+    return acceptance.as_of is not None or ("event" in source and "topic" in source)  # HL7 has an `event` too
 
 
 def _save_late_age(transaction: Transaction, uid: str, as_of: float) -> None:

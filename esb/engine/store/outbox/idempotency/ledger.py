@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from itertools import batched
 from typing import Any, Final
 
-from esb.engine.store.encryption.key_names import SOURCE_ID_SCOPE, stored_name
+from esb.engine.store.encryption.key_names import SOURCE_ID_SCOPE, stored_name, stored_names
 from esb.engine.store.encryption.sealing import read_stored
 from esb.engine.store.outbox.home_records import read_key_nodes
 from esb.engine.store.outbox.transaction import Transaction
@@ -25,6 +25,7 @@ FIND_ENTRY = f"""SELECT {ENTRY} FROM ledger l LEFT JOIN message m ON m.id = {row
 WHERE l.scope = ? AND l.key = ?"""
 _GROUP_KEY = "SELECT node, sha256, expires FROM keyring WHERE scope = ? AND key = ?"
 _KNOWN_KEYS = "SELECT l.scope, l.key FROM {} CROSS JOIN ledger l ON l.scope = column1 AND l.key = column2"
+_MAY_HAVE_ANY = f"SELECT 1 WHERE EXISTS (SELECT 1 FROM keyring) OR EXISTS ({_KNOWN_KEYS})"
 SAVE_ENTRIES = BulkInsert(
     "ledger (scope, key, sha256, message, message_row, expires, state)",
     """ON CONFLICT (scope, key) DO UPDATE SET sha256 = excluded.sha256, message = excluded.message,
@@ -111,13 +112,22 @@ def find_known_keys(transaction: Transaction, keys: Sequence[ScopedKey]) -> set[
 
     Most are new, and need no query of their own.
     """
-    known: set[ScopedKey] = set()
+    return set(_select_with_keys(transaction.db, _KNOWN_KEYS, keys))
+
+
+def may_have_any(transaction: Transaction, names: Sequence[ScopedKey]) -> bool:
+    """Whether `stored_payload` may find one of these idempotency keys. It asks for many keys with one statement."""
+    return bool(_select_with_keys(transaction.db, _MAY_HAVE_ANY, stored_names(transaction.db, names)))
+
+
+def _select_with_keys(db: sqlite3.Connection, query: str, keys: Sequence[ScopedKey]) -> list[Any]:
+    """Returns the rows of a query whose `{}` is the table of these keys, which have their stored form."""
+    rows: list[Any] = []
     for chunk in batched(keys, MAX_STATEMENT_ROWS, strict=False):
         columns = list(zip(*chunk, strict=True))
         size, values = padded_values(columns)
-        query = _KNOWN_KEYS.format(values_clause(2, size))
-        known.update(read_stored(transaction.db, query, values))
-    return known
+        rows += read_stored(db, query.format(values_clause(2, size)), values)
+    return rows
 
 
 def save_key(transaction: Transaction, name: ScopedKey, payload: bytes, uid: str, lifetime_s: float) -> None:
