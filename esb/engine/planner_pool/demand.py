@@ -23,6 +23,10 @@ RECENT_S: Final = 600.0
 MAX_SURPLUS_S: Final = 6.0
 """A lasting load begins with this surplus, and has ended when none is left."""
 
+ALL_CORES: Final = 0.2
+ALL_SURPLUS_S: Final = 0.2
+"""All processes are needed when their costly plans have taken so much more processor time than `ALL_CORES` gives."""
+
 
 def weigh_plans(times_s: Iterable[float]) -> float:
     """Returns the load of plans with these processor times.
@@ -31,6 +35,29 @@ def weigh_plans(times_s: Iterable[float]) -> float:
     half a core.
     """
     return sum([used_s if used_s > COSTLY_S else 2 * used_s for used_s in times_s])
+
+
+class CostlyLoad:
+    """Tracks the time that the pool's processes spend on costly plans, of all routes.
+
+    With cheap plans, half of the processes keep up with the event loop, and more would only take its core. A few slow
+    plans, such as the first ones of a process, do not count.
+    """
+
+    def __init__(self) -> None:
+        self._surplus_s = 0.0
+        self._counted_at = 0.0
+
+    @property
+    def needs_all(self) -> bool:
+        """Whether the load at the last answer can keep all processes busy."""
+        return self._surplus_s >= ALL_SURPLUS_S
+
+    def add(self, times_s: Iterable[float], now: float) -> None:
+        """Counts the processor times of the plans of one answer."""
+        left_s = max(self._surplus_s - ALL_CORES * (now - self._counted_at), 0.0)
+        self._surplus_s = min(left_s + sum([used_s for used_s in times_s if used_s > COSTLY_S]), 2 * ALL_SURPLUS_S)
+        self._counted_at = now
 
 
 class PoolDemand:

@@ -116,9 +116,10 @@ def test_a_cheap_plan_counts_twice_as_load() -> None:
 def test_half_of_the_planners_run_unless_their_own_times_show_costly_plans(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("esb.engine.planner_pool.limits.Limits.count_cores", lambda limits: 4)
     pool = PlanPool(ProcessPool(lambda: None))
-    pool.note_answers([0.1, *[CHEAP_PLAN_S] * 20])
+    pool.note_answers([0.02] * 3)  # the first plans of a process
+    pool.note_answers([COSTLY_S] * 1000)
     assert pool.processes.needed_size == 2
-    pool.note_answers([2 * COSTLY_S])
+    pool.note_answers([2 * COSTLY_S] * 500)
     pool.note_answers([CHEAP_PLAN_S] * 20)  # of another route
     assert pool.processes.needed_size == 4
     later = time.monotonic() + IDLE_S
