@@ -305,17 +305,8 @@ async def test_a_step_that_is_added_before_a_saga_changes_none_of_its_requests()
 
 async def test_each_field_of_a_route_and_a_target_is_left_out_until_a_message_reaches_it() -> None:
     remarks = {"place", "folder", "about", "owner", "contact", "runbook", "why", "review_by", "was", "names"}
-    own_tests = {
-        "do",
-        "cases",
-        "table",
-        "number_keys",
-        "to",
-        "component",
-        "options",
-        "has_default_concurrency",
-        "ask_first",
-    }
+    own_tests = {"do", "cases", "to", "component", "options", "has_default_concurrency", "ask_first"}
+    own_tests |= {"table", "decision", "number_keys"}
     async with open_harness(HEAD + route("r", WRITE)) as bus:
         config = bus.bus.config
     for section, name, kind in (("routes", "r", RouteSpec), ("targets", "out", TargetSpec)):
