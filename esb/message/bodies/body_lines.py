@@ -78,9 +78,11 @@ class BodyLines(Struct, frozen=True):
         if b"\n" in body[:-1] and (media.format == "json" or media.name in _UNTYPED):
             body = body[:mark] + _on_one_line(body[mark:], encoding, is_indented=delivery.joining == "indented")
         data = _with_line_end(body, encoding, ("\n",))
+        if delivery.joining != "unknown":
+            return cls(delivery.id, data, mark)
         names = (delivery.values.get("name", ""), delivery.headers.get("x-file-name", ""))
         may_be_csv = media.format == "csv" or any(".csv" in it.lower() for it in names)
-        has_rows = delivery.joining == "unknown" and may_be_csv and data.count(b"\n") > 1
+        has_rows = may_be_csv and data.count(b"\n") > 1
         return cls(delivery.id, data, head=mark, possible_header=read_first_line(data) if has_rows else "")
 
     @classmethod
@@ -112,6 +114,8 @@ class BodyLines(Struct, frozen=True):
 
 def mark_and_encoding(body: bytes) -> tuple[int, str]:
     """The length of the byte order mark, and the encoding."""
+    if body[:4].isascii() and 0 not in body[:4] and not body.endswith(b"\0"):
+        return 0, EXTENDS_ASCII
     for mark, name in _MARKS:
         if body.startswith(mark):
             return len(mark), name
@@ -121,8 +125,10 @@ def mark_and_encoding(body: bytes) -> tuple[int, str]:
 
 def _with_line_end(body: bytes, encoding: str, ends: tuple[str, ...]) -> bytes:
     """Returns the body with the first of these line ends, unless it has one of them."""
-    encoded = tuple(end.encode(encoding) for end in ends)
-    return body if body.endswith(encoded) else body + encoded[0]
+    for end in ends:
+        if body.endswith(end.encode(encoding)):
+            return body
+    return body + ends[0].encode(encoding)
 
 
 def _on_one_line(body: bytes, encoding: str, *, is_indented: bool) -> bytes:

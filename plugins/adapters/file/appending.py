@@ -4,7 +4,8 @@ import asyncio
 import os
 from collections import defaultdict, deque
 from collections.abc import Mapping, Sequence
-from itertools import islice
+from itertools import groupby, islice
+from operator import attrgetter
 from pathlib import Path
 from posixpath import basename, dirname, join
 from typing import Final
@@ -88,11 +89,15 @@ class AppendingTarget:
             if first_item.result is not None:
                 return
             by_name: defaultdict[str, list[Waiting]] = defaultdict(list)
-            for item in self._waiting:
+            for _, neighbours in groupby(self._waiting, attrgetter("delivery.values")):
+                alike = list(neighbours)
                 try:
-                    by_name[self._paths.data_file(item.delivery)].append(item)
+                    name = self._paths.data_file(alike[0].delivery)
                 except Rejected as error:
-                    item.result = error
+                    for item in alike:
+                        item.result = error
+                else:
+                    by_name[name] += alike
             self._waiting = []
             for name, items in by_name.items():
                 try:
@@ -135,9 +140,10 @@ class AppendingTarget:
                         remaining = deque(item for item in remaining if item.sequence != refused.sequence)
                     continue
                 self._require_share(name)  # if the lines have reached the share, its journal prevents a repeat
+                folder = join(dirname(name), "")
                 for entry in entries:
                     written.add(entry.delivery_id)
-                    self._succeed(remaining.popleft(), join(dirname(name), entry.file), f" at {entry.start}")
+                    self._succeed(remaining.popleft(), folder + entry.file, f" at {entry.start}")
 
     def _require_share(self, name: str) -> None:
         """Raises Unavailable if the share of a file is not mounted.
