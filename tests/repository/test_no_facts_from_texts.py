@@ -45,7 +45,7 @@ EXCEPTIONS = {
     "a check of plugins, or their documentation": "_check_example _names_with_reason",
     "the text is a heading of the manual": "_find_names",
     "no words are read": """_of_problems _parse_reply_text is_simple_delivered decoding_error _source_box
-        _is_in_main_table with_source_notices""",
+        _is_in_main_table with_source_notices _with_command""",
 }
 
 

@@ -90,7 +90,11 @@ def join_carries(carries: Sequence[bytes]) -> tuple[bytes, ...]:
 
 def divide_carries(joined: Sequence[bytes]) -> list[bytes]:
     """Returns the carried values of each row from `DecisionLog.carries`; none if all rows have the same."""
-    return list(accumulate(joined, lambda before, own: own or before))
+    return list(accumulate(joined, _inherit_carry))
+
+
+def _inherit_carry(before: bytes, own: bytes) -> bytes:
+    return own or before
 
 
 class PartRows(Struct, frozen=True, array_like=True):

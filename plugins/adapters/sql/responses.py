@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from itertools import zip_longest
 from typing import Final
 
+from esb_plugins.adapters.sql.address import kind_of
 from esb_plugins.adapters.sql.column_traits import with_partial_dates
 from esb_plugins.adapters.sql.database import (
     Database,
@@ -60,6 +61,7 @@ class Responder:
         self._is_single = options.rows == "one" or (options.rows is None and bool(options.outputs))
         self._limit = options.rows if isinstance(options.rows, int) else 1 if self._is_single else DEFAULT_MAX_ROWS
         self._only_reads = only_reads(options)
+        self._reads_together = self._only_reads and not options.outputs and kind_of(options.sql) == "sqlite"
 
     def is_needed(self, item: Item) -> bool:
         """Whether the response is wanted. The outputs of a single call are always read, so that the trace has them."""
@@ -67,19 +69,20 @@ class Responder:
         return item.delivery.wants_response or (has_only_outputs and len(item.bound) == 1)
 
     async def fetch_ahead(self, session: Session, items: Sequence[Item]) -> list[Rows]:
-        """Returns the results of the first items, if a blocking driver can run their queries in one call.
+        """Returns the results of the first items, if SQLite can run their queries in one call.
 
         The change to its thread and back costs more than a small query.
         """
         database = session.database
         are_alike = len(items) > 1 and all(len(item.bound) == 1 and self.is_needed(item) for item in items)
-        if not (are_alike and self._only_reads and isinstance(database, ThreadedDatabase)) or self._options.outputs:
+        if not (are_alike and self._reads_together):
             return []
+        assert isinstance(database, ThreadedDatabase)
         assert isinstance(session.writer, StatementWriter)
         sql = self._limited(database, without_end(session.writer.statement.sql))
         queries = [values for item in items for _, values in item.bound]
         with database.limit_bytes(_SLACK_BYTES):
-            return await database.fetch_each(sql, queries, self._limit + 1)
+            return await database.fetch_together(sql, queries, self._limit + 1)
 
     def _limited(self, database: Database, query: str) -> str:
         return database.dialect.limited.format(query=query, count=self._limit + 1)
