@@ -3,8 +3,9 @@
 Read the modules in this order:
 
 1. `session.py`: the operations on a server. `sftp.py`, `ftp.py` and `smb.py` implement them.
-2. `source.py`: polls a folder, for all protocols. `handover.py` stores the files, and `disposal.py` moves them away.
-   `overlap.py` and `batch.py` let it work on several files at a time.
+2. `source.py`: polls a folder, for all protocols. `listing.py` knows which files have settled. `fetcher.py`
+   downloads them, `handover.py` stores them, and `disposal.py` moves them away. `overlap.py` and `batch.py` let these
+   work on several files at a time.
 3. `target.py`: writes a file for each delivery, with `upload.py`.
 4. `options.py` and `components.py`: declare the sources and targets to the bus.
 """

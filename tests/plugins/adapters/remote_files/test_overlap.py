@@ -9,7 +9,7 @@ from typing import Any
 
 import asyncssh
 import pytest
-from esb_plugins.adapters.remote_files import components, options
+from esb_plugins.adapters.remote_files import batch, components, options
 from esb_plugins.adapters.remote_files.ftp import FtpSession
 from esb_plugins.adapters.remote_files.sftp import SftpSession
 from support.file_sources import source_folder
@@ -143,8 +143,9 @@ async def test_several_files_at_a_time_give_the_result_of_one_at_a_time(
                 clock.seconds += seconds
         return seen
 
+    monkeypatch.setattr(batch, "MAX_BATCH_FILES", 4)  # with a strict order, the first batch has no overlap
     together = await run(tmp_path / "together")
-    for module in ("source", "handover", "disposal"):
+    for module in ("source", "fetcher", "handover", "disposal"):
         monkeypatch.setattr(f"esb_plugins.adapters.remote_files.{module}.count_files_at_once", lambda _: 1)
     assert together == await run(tmp_path / "singly")
     assert (b"g\n" in together[1][2]) == ("order" not in given), "an unfinished file holds up newer ones only by order"
@@ -202,6 +203,43 @@ async def test_a_broken_download_loses_no_later_file_and_is_overtaken_only_by_on
             assert await got.poll() == "up"
     bodies = list(FILES.values())
     assert got.bodies == ([*bodies[:2], *bodies[3:], bodies[2]] if is_read_once else bodies)
+
+
+@pytest.mark.parametrize("order", ["mtime", "filename"])
+@pytest.mark.parametrize("is_read_once", [True, False])
+async def test_with_a_strict_order_no_file_overtakes_a_download_that_an_outage_has_broken(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, order: str, is_read_once: bool
+) -> None:
+    class Mailbox(counting()):
+        def close(self, file: Any) -> None:
+            super().close(file)
+            if is_read_once:
+                Path(os.fsdecode(file.name)).unlink()
+
+    download = SftpSession.download
+    is_down = False
+
+    async def download_until_outage(session: SftpSession, path: str, sink: Any) -> None:
+        nonlocal is_down
+        if is_down:
+            raise ConnectionResetError("down")
+        if name_of(os.fsencode(path)) != "f05":
+            await download(session, path, sink)
+            return
+        for _ in range(10):  # round trips, in which the downloads beside this one end
+            await session.size(path)
+        is_down = True
+        raise ConnectionResetError("cut")
+
+    monkeypatch.setattr(batch, "MAX_BATCH_FILES", 4)
+    put(tmp_path, FILES)
+    async with sftp_server(tmp_path, Mailbox) as server, Polled().reading(server, after="leave", order=order) as got:
+        with monkeypatch.context() as outage:
+            outage.setattr(SftpSession, "download", download_until_outage)
+            assert "the download of /f05 failed" in await got.poll()
+        assert (Mailbox.most_open == 1) is is_read_once
+        assert await got.poll() == "up"
+    assert got.bodies == list(FILES.values())
 
 
 async def test_files_that_were_read_are_stored_when_the_connection_ends_at_their_closing(tmp_path: Path) -> None:
