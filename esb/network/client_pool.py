@@ -13,9 +13,10 @@ from typing import Final, Literal
 
 from esb.errors import DeliveryError, MaybeSent, Rejected, Throttled, Unauthorized, Unavailable, describe
 from esb.message.message import Delivery
+from esb.network.pool_limits import UNSHARED, PoolServer
 from esb.network.pool_shares import PoolClient, Slot, SlotRequest, Verdict
 from esb.network.pooled_client import PooledClient
-from esb.network.server_pool import UNSHARED, PoolServer, ServerPools
+from esb.network.server_pool import ServerPools
 from esb.plugin.context import Context
 from esb.plugin.deadlines import POOL_WAITS, PoolWaits, pause_deadline, pause_timer
 from esb.plugin.progress import expected_wait

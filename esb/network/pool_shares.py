@@ -60,10 +60,22 @@ class Slot(Struct, eq=False):
     def load(self) -> float:
         return sum(claim.share for claim in self.sharers)
 
-    def has_room_for(self, claim: SlotRequest, now: float) -> bool:
-        """Whether a request may join the present borrowers."""
-        is_joinable = bool(self.sharers) and self.verdict == "sound" and now < self.joinable_until
-        return is_joinable and self.use is claim.use and self.load() + claim.share <= 1
+    def has_room_for(self, claim: SlotRequest) -> bool:
+        """Whether a request fits beside the present borrowers."""
+        return bool(self.sharers) and self.use is claim.use and self.load() + claim.share <= 1
+
+    def is_joinable(self, now: float) -> bool:
+        return self.verdict == "sound" and now < self.joinable_until
+
+    def is_open_to(self, use: PoolClient) -> bool:
+        return self.use is use or not (use.is_private or self.use.is_private)
+
+    def is_usable(self) -> bool:
+        try:
+            return self.client is not None and self.client.is_open and self.use.is_alive(self.client.opened.result())
+        except Exception:  # the plugin's code; it may run in the delivery of another use
+            self.use.context.logger("network").exception("%s: is_alive has failed", self.use.context.name)
+            return False
 
 
 class SlotRequest(Struct, eq=False, kw_only=True):
@@ -79,6 +91,26 @@ class SlotRequest(Struct, eq=False, kw_only=True):
     granted: asyncio.Future[Slot]
     task: asyncio.Task[Any] | None = field(default_factory=asyncio.current_task)
     since: float = field(default_factory=time.monotonic)
+
+
+class PoolFigures(Struct, frozen=True, kw_only=True):
+    """The statistics of a connection pool in this process.
+
+    `last_success` is in seconds since the epoch.
+    """
+
+    title: str
+    limit: int
+    open: int
+    in_use: int
+    waiting: int
+    last_success: float | None
+    uses: tuple[str, ...]
+    waiting_uses: tuple[str, ...]
+    full_uses: frozenset[str]
+    """The waiting uses that have as many clients as their own size allows."""
+    sharing_uses: frozenset[str]
+    """The uses that have several calls on one client."""
 
 
 class Shares:

@@ -12,10 +12,9 @@ from collections.abc import Callable, Collection, Hashable, Mapping
 from contextlib import nullcontext
 from typing import Final
 
-from msgspec import Struct
-
 from esb.errors import Unauthorized, Unavailable
-from esb.network.pool_shares import JOIN_S, SLOW_S, PoolClient, Shares, Slot, SlotRequest, Verdict, rank
+from esb.network.pool_limits import UNSHARED, PoolLimits, PoolServer
+from esb.network.pool_shares import JOIN_S, SLOW_S, PoolClient, PoolFigures, Shares, Slot, SlotRequest, Verdict, rank
 from esb.plugin.context import Services
 
 MAX_LOGINS: Final = 3
@@ -28,40 +27,6 @@ POLL_CLIENTS: Final = 3
 """Polls wait in the same way for more idle clients than these. They would keep all clients of a burst open."""
 BUSY_CLAIMS: Final = 5
 """A poll with more claims has found work, and does not wait so."""
-MIN_DEFAULT_LIMIT: Final = 4
-"""Workers do not divide a default below this: a smaller pool has no room beside a locked table."""
-
-
-class PoolServer(Struct, frozen=True):
-    """Identifies the server of a shared connection pool, and gives the pool's default size.
-
-    Uses with an equal `key` share clients, so it holds the server, the login and all settings of a connection.
-    `title` is shown to operators, and has no secret. `limit` applies unless a connection has `pool_size`. Pools
-    with an equal `address`, such as host and port, take turns to log in.
-    """
-
-    key: Hashable
-    title: str
-    limit: int
-    address: Hashable = None
-
-
-class PoolFigures(Struct, frozen=True, kw_only=True):
-    """The statistics of a connection pool in this process.
-
-    `last_success` is in seconds since the epoch.
-    """
-
-    title: str
-    limit: int
-    open: int
-    in_use: int
-    waiting: int
-    last_success: float | None
-    uses: tuple[str, ...]
-    waiting_uses: tuple[str, ...]
-    full_uses: frozenset[str]
-    """The waiting uses that have as many clients as their own size allows."""
 
 
 class ServerPools:
@@ -70,39 +35,13 @@ class ServerPools:
     def __init__(self, workers: int = 1) -> None:
         self.pools: dict[Hashable, ServerPool] = {}
         self.logins: Counter[Hashable] = Counter()
-        self._sizes: Mapping[str, int] = {}
-        self._with_raised_concurrency: Collection[str] = ()
-        self.workers = workers
+        self.limits = PoolLimits(workers)
 
     def set_sizes(self, sizes: Mapping[str, int], *, with_raised_concurrency: Collection[str] = ()) -> None:
         """Applies the `pool_size` of each source, target and lookup, by its name, also to the pools that are open."""
-        self._sizes = sizes
-        self._with_raised_concurrency = with_raised_concurrency
+        self.limits = PoolLimits(self.limits.workers, sizes, with_raised_concurrency)
         for pool in self.pools.values():
             pool.update_limit()
-
-    def limit_of(self, server: PoolServer, uses: list[PoolClient]) -> int:
-        """Returns how many connections a pool may have in this worker.
-
-        It is the worker's share of the smallest `pool_size` among the pool's sources, targets and lookups, or of the
-        default.
-        """
-        stated = [self._sizes[use.context.name] for use in uses if use.context.name in self._sizes]
-        if stated:
-            return max(min(stated) // self.workers, 1)
-        return max(server.limit // self.workers, min(server.limit, MIN_DEFAULT_LIMIT), 1)
-
-    def is_outside_limit(self, use: PoolClient, uses: list[PoolClient]) -> bool:
-        """Whether the connections of one source, target or lookup (`use`) do not count against the size limit of its
-        pool.
-
-        That is so if it always reserves its own connections. It is also so if it takes a connection for each delivery
-        and its `concurrency` was raised, unless one of the pool's `uses` states a `pool_size`.
-        """
-        if use.is_always_reserved:
-            return True
-        is_raised = use.size == math.inf and use.context.name in self._with_raised_concurrency
-        return is_raised and not any(other.context.name in self._sizes for other in uses)
 
     @staticmethod
     async def of(services: Services) -> ServerPools:
@@ -121,10 +60,6 @@ class ServerPools:
 
     def figures(self) -> list[PoolFigures]:
         return [pool.figures() for pool in self.pools.values()]
-
-
-UNSHARED: Final = PoolServer(key=None, title="", limit=0)
-"""The server of a use that names none. Its logins do not take turns."""
 
 
 class ServerPool:
@@ -186,8 +121,13 @@ class ServerPool:
             last_success=self.last_success,
             uses=tuple(sorted({use.context.name for use in self._uses})),
             waiting_uses=tuple(sorted({claim.use.context.name for claim in self._claims})),
-            full_uses=frozenset(claim.use.context.name for claim in self._claims if claim.use.loans >= claim.use.size),
+            full_uses=frozenset(claim.use.context.name for claim in self._claims if self._lacks_room(claim)),
+            sharing_uses=frozenset(slot.use.context.name for slot in self._lent if len(slot.sharers) > 1),
         )
+
+    def _lacks_room(self, claim: SlotRequest) -> bool:
+        """Whether a request waits because its borrower has all its connections, and not only for their next turn."""
+        return claim.use.loans >= claim.use.size and not any(slot.has_room_for(claim) for slot in self._lent)
 
     def claim(self, use: PoolClient, *, is_urgent: bool, is_long: bool, share: float = 1.0) -> SlotRequest:
         """Requests a connection from the pool for a source, target or lookup, and returns the pending request.
@@ -255,7 +195,7 @@ class ServerPool:
             for slot, loan in self._lent.items()
             if slot not in self._logins and not loan.is_long and loan.task is not claim.task
         ]
-        return any(_may_take(claim.use, slot) for slot in self._idle + returning)
+        return any(slot.is_open_to(claim.use) for slot in self._idle + returning)
 
     async def make_room_at_server(self) -> bool:
         """Closes one idle connection, so that a server at its own connection limit may accept a new one.
@@ -314,9 +254,9 @@ class ServerPool:
             self._close(slot)
 
     def update_limit(self) -> None:
-        self._limit = self._pools.limit_of(self._server, self._uses)
+        self._limit = self._pools.limits.limit_of(self._server, self._uses)
         for use in self._uses:
-            use.is_reserved = self._pools.is_outside_limit(use, self._uses)
+            use.is_reserved = self._pools.limits.is_outside_limit(use, self._uses)
         counted = [slot for slot in self._idle if not slot.use.is_reserved]
         surplus = counted[: max(self._count_open() - self._limit, 0)]
         self.close_idle(lambda slot: slot in surplus)
@@ -401,7 +341,8 @@ class ServerPool:
     def _join(self, claim: SlotRequest) -> None:
         """Adds a request to the least loaded connection of its borrower that has room for it, if there is one."""
         now = time.monotonic()
-        slot = min((slot for slot in self._lent if slot.has_room_for(claim, now)), key=Slot.load, default=None)
+        joinable = [slot for slot in self._lent if slot.has_room_for(claim) and slot.is_joinable(now)]
+        slot = min(joinable, key=Slot.load, default=None)
         if slot is not None:
             self._claims.remove(claim)
             slot.sharers += (claim,)
@@ -458,9 +399,9 @@ class ServerPool:
         Closes dead ones that it meets.
         """
         for slot in self._idle[::-1]:
-            if _may_take(use, slot):
+            if slot.is_open_to(use):
                 self._idle.remove(slot)
-                if _is_usable(slot):
+                if slot.is_usable():
                     return slot
                 self._close(slot)
         return None
@@ -474,7 +415,7 @@ class ServerPool:
         if use.group is None or use.is_reserved or self._count_open() < self._limit:
             return None
         for slot in self._idle:
-            if slot.use.group == use.group and not slot.use.is_reserved and _is_usable(slot):
+            if slot.use.group == use.group and not slot.use.is_reserved and slot.is_usable():
                 self._idle.remove(slot)
                 return slot
         return None
@@ -546,15 +487,3 @@ def _copy_error(error: Exception) -> Exception:
     copy.__cause__ = error.__cause__
     vars(copy).update(vars(error))
     return copy
-
-
-def _may_take(use: PoolClient, slot: Slot) -> bool:
-    return slot.use is use or not (use.is_private or slot.use.is_private)
-
-
-def _is_usable(slot: Slot) -> bool:
-    try:
-        return slot.client is not None and slot.client.is_open and slot.use.is_alive(slot.client.opened.result())
-    except Exception:  # the plugin's code; it may run in the delivery of another use
-        slot.use.context.logger("network").exception("%s: is_alive has failed", slot.use.context.name)
-        return False

@@ -12,7 +12,9 @@ from support.waiting import be_slow, hang, until
 
 from esb import ClientPool, Delivery, PoolServer, Unauthorized, Unavailable
 from esb.network import client_pool, server_pool
-from esb.network.server_pool import PoolFigures, ServerPools
+from esb.network.pool_limits import PoolLimits
+from esb.network.pool_shares import PoolFigures
+from esb.network.server_pool import ServerPools
 from esb.plugin.deadlines import DEADLINE, Deadlines
 from esb.plugin.targets import NotAttempted
 
@@ -270,7 +272,7 @@ async def test_cancellations_at_any_moment_lose_no_slot_and_keep_the_limit(serve
 @pytest.mark.parametrize(("workers", "stated", "limit"), [(2, None, 10), (8, None, 4), (2, 7, 3), (4, 2, 1)])
 async def test_workers_divide_the_limit(server: Server, workers: int, stated: int | None, limit: int) -> None:
     pools = await ServerPools.of(server.services)
-    pools.workers = workers
+    pools.limits = PoolLimits(workers)
     pools.set_sizes({} if stated is None else {"target.t1": stated})
     pool = await server.use()
     assert pool.server_limit() == limit

@@ -69,8 +69,10 @@ class ConcurrencyLimits:
     def _find_limits(self, targets: Iterable[str]) -> dict[str, Sequence[str]]:
         """The keys that limit each of these targets now."""
         lanes = self._bus.outbound.lanes
-        full_uses = {use for pool in self._bus.services.pools.figures() for use in pool.full_uses}
-        return {name: _limiting_keys(lanes[name], full_uses) for name in targets if name in lanes}
+        pools = self._bus.services.pools.figures()
+        full_uses = {use for pool in pools for use in pool.full_uses}
+        sharing_uses = {use for pool in pools for use in pool.sharing_uses}
+        return {name: _limiting_keys(lanes[name], full_uses, sharing_uses) for name in targets if name in lanes}
 
     def _grows_at_limit(self, target: str) -> bool:
         """Whether the backlog has grown lately and in the last minute, while the process had time to spare."""
@@ -90,7 +92,7 @@ class ConcurrencyLimits:
         return counts["failed"] < MAX_FAILED_SHARE * counts["delivered"]
 
 
-def _limiting_keys(lane: Lane, full_uses: Collection[str]) -> Sequence[str]:
+def _limiting_keys(lane: Lane, full_uses: Collection[str], sharing_uses: Collection[str]) -> Sequence[str]:
     spec = lane.spec
     load = lane.load
     if lane.flow.current_pause is not None or load.waits_for_rate or _may_queue_inside(spec):
@@ -102,7 +104,7 @@ def _limiting_keys(lane: Lane, full_uses: Collection[str]) -> Sequence[str]:
     if is_unclear or not load.is_saturated():
         return ()
     connections = getattr(spec.options, "connections", None)
-    if not isinstance(connections, int) or connections > spec.concurrency:
+    if not isinstance(connections, int) or connections > spec.concurrency or f"target.{spec.name}" in sharing_uses:
         return ("concurrency",)
     if connections == spec.concurrency:
         return ("connections", "concurrency")

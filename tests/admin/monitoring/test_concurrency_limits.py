@@ -128,3 +128,23 @@ async def test_connections_is_named_only_if_the_target_uses_its_whole_share(size
             is_over.set()
             await bus.settled()
     assert ["raise connections in" in note for note in notes] == [True] * count
+
+
+@pytest.mark.parametrize(("share", "key"), [(1 / 16, "concurrency"), (0.6, "connections")])
+async def test_concurrency_is_named_if_the_attempts_share_a_connection(share: float, key: str) -> None:
+    is_over = asyncio.Event()
+
+    async def answer(delivery: Delivery) -> str:
+        async with pool.borrow(delivery, share=share):
+            await is_over.wait()
+        return "ok"
+
+    async with open_harness(CONFIG.format('ftp = "ftps://ada@127.0.0.1:9/in"\nconnections = 1')) as bus:
+        context = bus.bus.services.context(bus.bus.config.targets["erp"], "target.erp")
+        server = PoolServer(key="files", title="files", limit=8)
+        async with ClientPool(context, nullcontext, size=1, server=server) as pool:
+            bus.targets["erp"].answer("ok", *[answer] * 20)
+            [note] = await notes_after(bus, 4, 4, 4)
+            is_over.set()
+            await bus.settled()
+    assert f"raise {key} in" in note
