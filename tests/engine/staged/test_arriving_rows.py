@@ -143,6 +143,29 @@ async def test_a_bad_row_is_held_alone_and_joins_the_rows_that_are_stored_togeth
         assert (await store.query(check_accounting_now)).balanced
 
 
+async def test_a_chunk_does_not_pass_stored_rows_of_its_file(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The gathered message has the headers of the last row, also if the aggregator is late for the first chunk."""
+    chunks = []
+    aggregate_page = aggregator.Aggregator._aggregate_page
+
+    def refuse_first(route: object, chunk: object) -> bool:
+        chunks.append(chunk)
+        return len(chunks) > 1
+
+    async def begin_late(self: aggregator.Aggregator, rows: Any) -> None:
+        if len(chunks) > 1:
+            await aggregate_page(self, rows)
+
+    monkeypatch.setattr(part_reader, "MAX_CHUNK_PARTS", 17)
+    monkeypatch.setattr(aggregator, "can_arrive_at_once", refuse_first)
+    monkeypatch.setattr(aggregator.Aggregator, "_aggregate_page", begin_late)
+    mark = """{ set = { "header.n" = 'string(body.n)' } }"""
+    show = """{ set = { "body" = '[{"n": int(header.n)}]' } }"""
+    async with open_harness(config(step=f"{mark}, {WHOLE}, {show}")) as bus:
+        await load(bus, file_of())
+        assert numbers_sent(bus) == [[COUNT]]
+
+
 async def test_the_rows_of_a_part_are_as_old_as_their_file() -> None:
     async with open_harness(config()) as bus:
         store = bus.bus.store

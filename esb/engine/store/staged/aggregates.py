@@ -285,11 +285,14 @@ def has_awaited(db: sqlite3.Connection) -> bool:
     return db.execute(query).fetchone() is not None
 
 
-def has_arrivals(db: sqlite3.Connection, route: str) -> bool:
-    """Whether stored messages of this route wait to enter their aggregation groups."""
+def has_arrivals(db: sqlite3.Connection, route: str, parent: int | None) -> bool:
+    """Whether stored messages of this route wait to enter their aggregation groups. With `parent` only its parts
+    count.
+    """
     query = f"""SELECT 1 FROM message INDEXED BY message_active
-    WHERE stage <> '' AND {IS_NOT_IN_TURN} AND {is_at_step("stage", "fold", "fold-here")} AND route = ? LIMIT 1"""
-    return db.execute(query, (route,)).fetchone() is not None
+    WHERE stage <> '' AND {IS_NOT_IN_TURN} AND {is_at_step("stage", "fold", "fold-here")} AND route = ?1
+    AND (?2 IS NULL OR parent = ?2) LIMIT 1"""
+    return db.execute(query, (route, parent)).fetchone() is not None
 
 
 def end_groups(transaction: Transaction, keys: Sequence[GroupKey]) -> None:
