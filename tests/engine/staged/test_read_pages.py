@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from esb_plugins.adapters.sql.drivers.threaded import ThreadedDatabase
 from support.waiting import until
 
 from esb.config.loader import load
@@ -233,3 +234,27 @@ async def test_queries_that_share_a_turn_at_sqlite_get_their_own_rows_and_refusa
         assert labels == {f"s{n}": str(n) for n in range(30)}
         held = "SELECT part FROM message WHERE state = 'quarantined' ORDER BY part"
         assert await bus.bus.store.query(lambda db: db.execute(held).fetchall()) == [(4,), (14,), (28,)]
+
+
+@pytest.mark.parametrize(("query_s", "are_shared"), [(0, True), (4, False)])
+async def test_slow_queries_do_not_share_a_turn_and_so_its_timeout(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, query_s: int, are_shared: bool
+) -> None:
+    loop = asyncio.get_running_loop()
+    time = loop.time
+    fetch = ThreadedDatabase._fetch
+    cursors = []
+
+    def fetch_slowly(database: ThreadedDatabase, cursor: Any, sql: str, *arguments: Any) -> Any:
+        if "article" in sql:
+            cursors.append(cursor)
+        return fetch(database, cursor, sql, *arguments)
+
+    monkeypatch.setattr(ThreadedDatabase, "_fetch", fetch_slowly)
+    monkeypatch.setattr(loop, "time", lambda: time() + query_s * len(cursors))
+    async with open_shop(tmp_path) as bus:
+        await bus.settled()
+        await bus.send("rows", "sku\ns1\ns2\ns3\ns4\n")
+        await bus.settled()
+        assert len(bus.targets["erp"].bodies) == 4
+    assert (len(set(cursors)) < len(cursors)) == are_shared
