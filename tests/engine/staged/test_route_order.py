@@ -136,7 +136,7 @@ async def test_a_failed_message_blocks_its_key_until_an_operator_acts_r14(
         assert set(systems.calls) == {"b1"}
         [waiting] = (await admin(bus, "/waiting"))["messages"]
         assert waiting["id"] == second
-        assert waiting["waits"]["why"].startswith(f"waiting for message {first} ({kind[:4]}")
+        assert waiting["waits"]["why"].startswith(f"waiting for message {first} (held)")
         assert (await admin(bus, "/messages/{id}", id=second))["waits"] == waiting["waits"]
         systems.refused.clear()
         await admin(bus, f"/held/{{kind}}/{verb}", kind=kind, all=True)
