@@ -39,13 +39,13 @@ EXCEPTIONS = {
     "a title quotes only what its redacted reason shows": "make_title find_example _describe_doubt",
     "the words of a target are found for lists and notifications": "has_words common_words",
     "the value is `KIND NAME` or `KIND: TEXT`, and the bus writes the kind": """_MENDED erase_from_journal
-        audit.html merge_findings format_syslog failed_reply_for count_repairs""",
+        audit.html merge_findings format_syslog failed_reply_for count_repairs describe_reason _describe_row""",
     "the text is in a file beside the user's files, whose format is fixed": "EarlyFiles.refresh _find_reason",
     "the editor opens at the row and the cell that the error names": "find_bad_row _find_column _find_position _find_item",
     "a check of plugins, or their documentation": "_check_example _names_with_reason",
     "the text is a heading of the manual": "_find_names",
     "no words are read": """_of_problems _parse_reply_text is_simple_delivered decoding_error _source_box
-        _is_in_main_table with_source_notices _with_command""",
+        _is_in_main_table with_source_notices _with_command _describe_fault""",
 }
 
 

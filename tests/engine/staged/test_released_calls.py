@@ -92,7 +92,7 @@ async def test_a_correction_of_a_called_message_that_still_waits_needs_a_choice(
         await bus.advance(660)
         await correct(bus, uid, ref="A-2")
         (undecided,) = (await release(bus, uid))["undecided"]
-        assert undecided["reason"].endswith("To send it anyway, choose what happens to that request")
+        assert undecided["reason"].endswith("release it with --send-changed")
 
 
 @pytest.mark.parametrize("routes", [{"a": f"{CREATE}, {CONFIRM}"}, {"a": call("b"), "b": f"{CREATE}, {CONFIRM}"}])
