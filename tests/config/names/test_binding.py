@@ -21,7 +21,7 @@ from esb.message.part_names import NO_NAMES, Names
 EXAMPLES = sorted((Path(__file__).parents[3] / "examples").glob("*/routes.toml"))
 STAY_WRITTEN = {
     "place", "options", "names", "unbound", "raw_values", "tests", "users", "groups", "templates", "connections",
-    "known_fields", "named_columns", "Config.rows", "row_templates",
+    "known_fields", "named_columns", "Config.rows", "row_templates", "RowEnding.to",
 }  # fmt: skip
 OTHER_THINGS = {
     "component", "bus", "secrets", "auth", "retry", "maps", "lookups", "decisions", "topics", "topic", "channels",
