@@ -41,6 +41,7 @@ class QueryRefused(EsbError):
         super().__init__(refusal["title"])
         self.admin_status = status
         self.code = refusal["code"]
+        self.remedies = refusal.get("remedies", ())
 
 
 class Members:

@@ -22,6 +22,7 @@ from esb.admin.request_parsing import parse_action
 from esb.admin.request_types import ChangeRequest, PlanRequest
 from esb.engine.bus import Bus
 from esb.errors import EsbError
+from esb.remedies import with_commands
 
 
 class EarlierOfNodesRequest(TypedDict, total=False):
@@ -120,6 +121,6 @@ async def _change(control: ControlBus, request: ChangeNodesRequest, planned: str
     result: Any = await (endpoint.run(control, fields) if is_alone else ask_supervisor(bus, endpoint, fields))
     if "title" in result:
         may_have_changed = result["status"] == 503 and not request.get("dry")
-        reason = result.get("detail", result["title"])
+        reason = with_commands(result.get("detail", result["title"]), result.get("remedies", ()))
         return {"state": "unknown" if may_have_changed else "refused", "reason": reason, "code": result["code"]}
     return {"state": "ready"} if request.get("dry") else {"state": "applied", "result": result}

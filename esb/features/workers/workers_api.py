@@ -116,7 +116,8 @@ class WorkersClient:
         if status == 503:
             raise Busy(response["title"])
         if status != 200:
-            raise ConfigError(str(response.get("detail") or response["title"]))
+            error = ConfigError(str(response.get("detail") or response["title"]))
+            raise error.with_remedies(*response.get("remedies", ()))
 
     async def promote(self) -> None:
         """Promotes the canary when it has passed its trial in all workers and the configuration allows that without a
